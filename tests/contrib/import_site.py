@@ -29,7 +29,7 @@ from rota.contrib.django import app  # noqa: E402
 
 @contextmanager
 def manual_pauses(on_pause: Callable[[], object]) -> Iterator[ManualClock]:
-    """Return a clock that schedules the pauses. Each of them advances it, and calls `on_pause`."""
+    """Return a clock that schedules the pauses. Each pause advances the clock and calls `on_pause`."""
     clock = ManualClock(0)
 
     def sleep(seconds: float) -> None:

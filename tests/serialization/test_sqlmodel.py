@@ -1,7 +1,8 @@
 """SQLModel's rows are refused wherever Rota stores a value, and its other models are not. Contract: P3, P6."""
 
-# Annotations must be evaluated at once here, for SQLModel's relationships and for the parametrized tasks.
+# Annotations must be evaluated eagerly here, for SQLModel's relationships and for the parametrized tasks.
 
+import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import product
@@ -9,7 +10,9 @@ from typing import Annotated, Any, Generic, TypeVar
 
 import pydantic
 import pytest
+from sqlalchemy.ext.asyncio import create_async_engine
 from sqlmodel import Field, Relationship, Session, SQLModel, create_engine
+from sqlmodel.ext.asyncio.session import AsyncSession
 from typing_extensions import TypedDict
 
 import rota
@@ -42,7 +45,7 @@ class HeroPublic(HeroBase):
     powers: list[PowerPublic]
 
 
-# These fields are named like members of a pydantic schema that hold no types, and must be searched nevertheless.
+# `members` and `default` are also schema keys that the check skips. Fields with those names must still be checked.
 class Team(pydantic.BaseModel, Generic[T]):
     members: list[T]
 
@@ -237,3 +240,26 @@ def test_a_copy_without_a_table_arrives_complete_after_a_commit(app: rota.App, h
 
     expected = HeroPublic(id=1, name="ada", powers=[PowerPublic(name="flight")])
     assert result.get(0) == heroes.claim_one().payload == expected
+
+
+def test_an_async_session_makes_the_copy_in_run_sync(app: rota.App) -> None:
+    received = []
+
+    @app.task
+    def promote(candidate: HeroPublic) -> None:
+        received.append(candidate)
+
+    async def view() -> None:
+        engine = create_async_engine("sqlite+aiosqlite://")
+        async with engine.begin() as connection:
+            await connection.run_sync(SQLModel.metadata.create_all)
+        async with AsyncSession(engine) as session:
+            session.add(hero := Hero(name="ada", powers=[Power(name="flight")]))
+            await session.commit()
+            await promote.aenqueue(await session.run_sync(lambda _: HeroPublic.model_validate(hero)))
+        await engine.dispose()
+
+    asyncio.run(view())
+    app.drain()
+
+    assert received == [HeroPublic(id=1, name="ada", powers=[PowerPublic(name="flight")])]
