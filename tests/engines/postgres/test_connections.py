@@ -166,14 +166,19 @@ def test_threads_share_connections_at_the_servers_limit(postgres_url: str) -> No
 
 @pytest.mark.long
 @pytest.mark.parametrize(("table", "error"), [("jobs", rota.OutcomeUnknown), ("meta", rota.EngineUnavailable)])
-def test_timed_out_statement_stops_waiting_on_the_server(postgres_url: str, table: str, error: type[Exception]) -> None:
+def test_timed_out_statement_stops_waiting_on_the_server(
+    postgres_url: str, postgres_server: Server, table: str, error: type[Exception]
+) -> None:
     """A new connection waits for `meta` before it sends the caller's statement."""
-    with rota.open(postgres_url, socket_timeout=2) as store, psycopg.connect(postgres_url) as blocker:
-        blocker.execute(f"LOCK TABLE rota.{table}")
-        with pytest.raises(error, match="socket_timeout"):
-            store.queue("mail").enqueue("job")
+    with rota.open(postgres_url, socket_timeout=2) as store:
+        # Force a new connection: one that was used while opening the store may not need `meta` again.
+        assert postgres_server.terminate_sessions(database(postgres_url))
+        with psycopg.connect(postgres_url) as blocker:
+            blocker.execute(f"LOCK TABLE rota.{table}")
+            with pytest.raises(error, match="socket_timeout"):
+                store.queue("mail").enqueue("job")
 
-        until(lambda: not is_blocking(blocker))
+            until(lambda: not is_blocking(blocker))
 
 
 @pytest.mark.long
