@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import product
 from typing import Annotated, Any, Generic, TypeVar
+from unittest.mock import call, patch
 
 import pydantic
 import pytest
@@ -16,6 +17,7 @@ from sqlmodel.ext.asyncio.session import AsyncSession
 from typing_extensions import TypedDict
 
 import rota
+from rota.serialization import typed
 
 T = TypeVar("T")
 
@@ -83,6 +85,8 @@ NESTINGS = [
     lambda kind, value: (tuple[kind, kind], (value, value)),  # pydantic moves a repeated type to its definitions.
     lambda kind, value: (dict[str, kind], {"hero": value}),
     lambda kind, value: (kind | None, value),
+    # A union's schema holds its labelled members in tuples.
+    lambda kind, value: (Annotated[kind, pydantic.Tag("hero")] | Annotated[int, pydantic.Tag("id")], value),
     lambda kind, value: (Annotated[kind, pydantic.AfterValidator(lambda same: same)], value),
     lambda kind, value: (Mission[kind], Mission(value)),
     lambda kind, value: (Team[kind], Team(members=[value])),
@@ -204,6 +208,50 @@ def test_a_codec_refuses_a_row_wherever_it_accepts_its_base_class(hero: Hero, de
         for codec in base_codec, rota.TypedCodec(Any):
             with pytest.raises(rota.PayloadError, match=REFUSAL):
                 codec.encode(table_value)
+
+
+LIKE_A_SCHEMA = {"type": "model", "cls": Hero}
+
+
+class WithDefault(pydantic.BaseModel):
+    source: dict[str, Any] = LIKE_A_SCHEMA
+
+
+class WithMetadata(pydantic.BaseModel):
+    source: str = pydantic.Field("heroes", json_schema_extra=LIKE_A_SCHEMA)
+
+
+class WithErrorContext(pydantic.BaseModel):
+    source: Annotated[
+        Annotated[str, pydantic.Tag("str")] | Annotated[int, pydantic.Tag("int")],
+        pydantic.Discriminator(
+            lambda value: type(value).__name__,
+            custom_error_type="unknown_source",
+            custom_error_message="Not a {type}",
+            custom_error_context={"type": "model"},
+        ),
+    ]
+
+
+@pytest.mark.parametrize("model", [WithDefault, WithMetadata, WithErrorContext])
+def test_data_in_a_schema_is_not_mistaken_for_a_table(model: type[pydantic.BaseModel]) -> None:
+    codec = rota.TypedCodec(model)
+    value = model(source={} if model is WithDefault else "heroes")
+
+    assert codec.decode(codec.encode(value)) == value
+
+
+def test_a_shared_model_is_not_checked_once_per_path() -> None:
+    """Ten nested diamonds have 1,024 paths to the innermost model."""
+    model = leaf = pydantic.create_model("Leaf", size=(int, 0))
+    for level in range(10):
+        left, right = (pydantic.create_model(f"{side}{level}", inner=(model, ...)) for side in ("Left", "Right"))
+        model = pydantic.create_model(f"Level{level}", left=(left | None, None), right=(right | None, None))
+
+    with patch.object(typed, "_is_table", wraps=typed._is_table) as is_table:
+        rota.TypedCodec(model)
+
+    assert 1 <= is_table.call_args_list.count(call(leaf)) <= 2  # pydantic may copy it for each model that names it.
 
 
 def test_a_row_that_is_not_stored_is_allowed(app: rota.App, hero: Hero) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import random
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ import pytest
 import rota
 from rota.client import transfer
 from rota.testing import ManualClock
+from support.faults import Faults
 from support.wait import FOREVER, until
 from support.workers import WorkerThread, is_empty
 
@@ -103,11 +105,21 @@ def overdraw_and_spend() -> None:
     job.spend("tokens", 1)
 
 
+def overdraw_and_spend_in_threads() -> None:
+    job = rota.current_job()
+    job._job.context.engine.spend("tokens", 10_000, None)
+    with ThreadPoolExecutor(1) as pool:
+        calls = [pool.submit(job.spend, "tokens", 1) for _ in range(3)]
+    for call in calls:
+        call.result()
+
+
+overdrawn_app.task(name="own threads", timeout=FOREVER)(overdraw_and_spend_in_threads)
 for name, options in {"thread": {}, "timeout": {"timeout": FOREVER}, "process": {"processes": True}}.items():
     overdrawn_app.task(name=name, **options)(overdraw_and_spend)
 
 
-@pytest.mark.parametrize("name", ["thread", "timeout", pytest.param("process", marks=pytest.mark.long)])
+@pytest.mark.parametrize("name", ["thread", "timeout", "own threads", pytest.param("process", marks=pytest.mark.long)])
 def test_timeout_or_shutdown_releases_a_waiting_job(sqlite_file: Path, name: str) -> None:
     app = overdrawn_app
     with rota.open(f"sqlite:///{sqlite_file}") as store:
@@ -116,7 +128,7 @@ def test_timeout_or_shutdown_releases_a_waiting_job(sqlite_file: Path, name: str
         result = app.by_name(name).enqueue()
         worker = WorkerThread(app, grace=FOREVER)
         until(lambda: store.limits()[0].next_start_at > time.time() + 5_000)
-        if name == "timeout":
+        if name in ("timeout", "own threads"):
             until(lambda: result.record().releases)
         worker.stop()
 
@@ -184,6 +196,76 @@ def test_concurrent_calls_never_repeat_paid_work() -> None:
         app.drain()
 
         assert (result.record().state, sorted(paid)) == ("done", [0, 1, 2, 3, 4])
+
+
+# The amount and `wait` of each kind of call.
+CALLS = {"waiting": (7, True), "correction": (3, False), "refund": (-2, True)}
+
+
+def spend_in_threads(url: str, before: tuple[str, ...], after: tuple[str, ...]) -> tuple[list[list[str]], int, int]:
+    """Run a job whose first `spend` the store refuses, while other threads make calls before and after that refusal.
+
+    Returns the calls that went on to their paid work in each run, the job's releases, and the first run's charges.
+    """
+    clock, runs = ManualClock(), []
+    with rota.open(url, clock=clock) as store:
+        faults, app = Faults(store), llm_app(store, "1/s burst 1")
+
+        @app.task(keep_done=FOREVER)
+        def ask_all() -> None:
+            job, paid, calls = rota.current_job(), [], []
+
+            def ask(kind: str) -> None:
+                amount, wait = CALLS[kind]
+                job.spend("tokens", amount, wait=wait)
+                paid.append(kind)
+
+            def ask_in_thread(kind: str) -> None:
+                with ThreadPoolExecutor(1) as pool:
+                    calls.append(pool.submit(ask, kind))
+
+            def overtake_first_call(args: Any) -> None:
+                del faults.fails["spend"]
+                for kind in before:
+                    ask_in_thread(kind)
+
+            if not runs:
+                store.queue().context.engine.spend("tokens", 100, None)  # Another worker overdraws the quota.
+            runs.append(paid)
+            faults.fails["spend"] = overtake_first_call
+            for kind in ("waiting", *after):
+                ask_in_thread(kind)
+            for call in calls:
+                call.result()
+
+        result = ask_all.enqueue()
+        app.drain()
+        charged = round(store.limits()[0].next_start_at - clock.now()) - 101  # The claim cost one unit too.
+        clock.advance(200)
+        app.drain()
+
+        job = result.record()
+        assert (job.state, job.attempts) == ("done", 1)
+        return runs, job.releases, charged
+
+
+def test_a_call_before_the_refusal_keeps_the_job(url: str) -> None:
+    assert spend_in_threads(url, before=("waiting",), after=()) == ([["waiting", "waiting"]], 0, 14)
+
+
+def test_a_call_after_the_refusal_does_no_paid_work(url: str) -> None:
+    assert spend_in_threads(url, before=(), after=("waiting",)) == ([[], ["waiting", "waiting"]], 1, 0)
+
+
+def test_no_order_of_threads_repeats_paid_work() -> None:
+    sequences = [kinds for length in range(3) for kinds in itertools.product(CALLS, repeat=length)]
+    for before, after in itertools.product(sequences, repeat=2):
+        every_call = [*before, "waiting", *after]
+        # A release does not stop the calls that never wait. They report on work, rather than admit it.
+        runs = [every_call] if before else [[kind for kind in after if kind != "waiting"], every_call]
+        charged = sum(CALLS[kind][0] for kind in runs[0])
+
+        assert spend_in_threads("memory://", before, after) == (runs, len(runs) - 1, charged), (before, after)
 
 
 def test_a_hook_can_refund() -> None:

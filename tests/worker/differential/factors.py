@@ -40,6 +40,7 @@ PROGRAM = {
     "log": FLAG,
     "spend": FLAG,
     "follow_up": FLAG,
+    "own_thread": FLAG,
 }
 SETUP = {"middleware": (None, "sync", "async"), "hooks": FLAG, "sentry": FLAG, "job_log": FLAG, "retry_function": FLAG}
 WAYS = (

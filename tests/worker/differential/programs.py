@@ -13,6 +13,7 @@ import os
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -107,6 +108,10 @@ class Program:
         if does["follow_up"]:
             follow_up = app.by_name("follow_up", queue="follow_ups")
             await follow_up.aenqueue(key=self.key) if self.is_async else follow_up.enqueue(key=self.key)
+        if does["own_thread"]:
+            # Rota warns once per call site, so each job gets its own, in a file that is named after its key.
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(exec, compile("rota.current_job()", self.key, "exec"), {"rota": rota}).result()
 
     async def end(self) -> Any:
         if self.does["ending"] != "time out":
@@ -200,6 +205,11 @@ class WorkerLog(logging.Handler):
             note("worker log", [record.event, (record.error or "").partition(":")[0]])
 
 
+class ThreadWarnings(logging.Handler):
+    def emit(self, record: Any) -> None:
+        note("warned", True, record.args[0].partition(":")[0])
+
+
 def instrument(app: rota.App, *queues: str) -> None:
     app.store.set_limit("tokens", rate="1000000/s")
     for queue in queues:
@@ -221,6 +231,7 @@ if SETUP["sentry"]:
     sentry_sdk.init("http://key@127.0.0.1/1", before_send=note_event, default_integrations=False)
 logger.propagate = False
 logger.addHandler(rota.JobLogHandler() if SETUP["job_log"] else logging.NullHandler())
+logging.getLogger("rota.tasks").addHandler(ThreadWarnings())
 faults.FAULTS.get(SCENARIO["fault"], lambda: None)()
 
 OPTIONS = {

@@ -52,7 +52,7 @@ def program_of(key: str, scenario: dict[str, Any]) -> Choice:
 
 def allow_differences(seen: Seen, reference: Seen, program: Choice, way: str) -> tuple[Seen, Seen]:
     """Remove the differences that the contract lists, and nothing else."""
-    ignored = {"hangs", "overlaps", "blocks the loop", "traceback starts in"}
+    ignored = {"hangs", "overlaps", "blocks the loop", "traceback starts in", "warned"}
     seen, reference = ({**job, "errors": list(map(last_line, job["errors"]))} for job in (seen, reference))
     if program["ending"] == "time out":
         ignored.add("middleware")
@@ -89,6 +89,8 @@ def broken_rules(seen: Seen, setup: Choice, program: Choice, way: str) -> Iterat
         yield "two attempts ran at once"
     if any(seen.get("blocks the loop", [])):
         yield "sync middleware ran on the event loop"
+    if program["own_thread"] and "warned" not in seen:
+        yield "the task's own thread got no warning"
     # The jobs of a micro-batch call share its exception, and one may raise it while another's hook runs.
     modules = [] if "batch" in way else seen.get("traceback starts in", [])
     if any(module.startswith(("rota.worker", "asyncio", "asgiref")) for module in modules):

@@ -1,0 +1,191 @@
+"""A task's own threads have no current job, and are warned of that.
+
+Rota warns once per call site and process, so each test runs in a new process.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from support.workers import run_script
+
+SHOP = """
+import asyncio, logging, logging.config, threading
+from concurrent.futures import ThreadPoolExecutor
+import rota
+
+app = rota.App("sqlite:///jobs.db?durability=normal")
+app.queue("default", concurrency=1)
+
+def job_id():
+    return rota.current_job().id
+
+def in_own_thread(function, *args):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function, *args).result()
+
+def run(task):
+    result = task.enqueue()
+    app.run(burst=True)
+    return result.get(0)
+
+@app.task(max_attempts=1)
+def in_thread() -> list[int]:
+    return [in_own_thread(job_id) for _ in range(3)]
+
+@app.task(max_attempts=1)
+async def in_asyncio() -> list[int]:
+    return [await asyncio.get_running_loop().run_in_executor(None, job_id) for _ in range(3)]
+
+@app.task(max_attempts=1, processes=True)
+def in_process() -> list[int]:
+    return in_thread()
+"""
+JOB_ID_LINE = SHOP.splitlines().index("    return rota.current_job().id") + 1
+WARNING = re.compile(
+    r"current_job\(\) at .*script\.py:(\d+) returned a placeholder with ID 0, because thread '\w[^']*' is not running "
+    r"a job\. If the thread works for a task, call current_job\(\) in the task and pass the job to the thread\n"
+)
+TASKS = ["in_thread", "in_asyncio", pytest.param("in_process", marks=pytest.mark.long)]
+
+DICT_CONFIG = """
+handlers = {"console": {"class": "logging.StreamHandler"}}
+logging.config.dictConfig({"version": 1, "handlers": handlers, "root": {"handlers": ["console"]}})
+"""
+# The logging guide's filter.
+JOB_FILTER = """
+def add_job(record):
+    job = rota.current_job()
+    record.job = f"{job.name}[{job.id}]" if job.id else "-"
+    return True
+
+handler = logging.StreamHandler()
+handler.addFilter(add_job)
+logging.root.addHandler(handler)
+"""
+
+
+def evaluate(folder: Path, setup: str, expression: str) -> tuple[str, list[int]]:
+    """Return an expression's value in the shop as text, and the lines that Rota warned of. It must log nothing else."""
+    process = run_script(folder, f"{SHOP}{setup}\nif __name__ == '__main__':\n    print({expression})")
+
+    assert (process.returncode, WARNING.sub("", process.stderr).strip()) == (0, "")
+    return process.stdout.strip(), [int(line) for line in WARNING.findall(process.stderr)]
+
+
+@pytest.mark.parametrize("setup", ["", DICT_CONFIG], ids=["default", "dictConfig"])
+@pytest.mark.parametrize("task", TASKS)
+def test_a_thread_gets_id_0_and_one_warning(tmp_path: Path, task: str, setup: str) -> None:
+    assert evaluate(tmp_path, setup, f"run({task})") == ("[0, 0, 0]", [JOB_ID_LINE])
+
+
+def test_each_call_site_is_reported_once_for_all_jobs(tmp_path: Path) -> None:
+    setup = """
+@app.task
+def elsewhere() -> int:
+    return in_own_thread(lambda: rota.current_job().id)
+"""
+    _, lines = evaluate(tmp_path, setup, "[run(task) for task in (in_thread, elsewhere, in_asyncio, elsewhere)]")
+
+    assert lines == [JOB_ID_LINE, len((SHOP + setup).splitlines())]
+
+
+@pytest.mark.parametrize("task", TASKS)
+def test_a_job_that_is_passed_to_a_thread_works_there(tmp_path: Path, task: str) -> None:
+    """This is the advice of the warning and of the guides."""
+    setup = f"""
+app.queue("default", concurrency=1, limits=["tokens"])
+
+def send(job):
+    job.spend("tokens", 1_000)
+    job.progress(0.5)
+    job.emit(job.id)
+
+@app.task(keep_done=600, processes={task == "in_process"})
+{"async " if task == "in_asyncio" else ""}def announce():
+    in_own_thread(send, rota.current_job())
+
+def observe():
+    app.store.set_limit("tokens", rate="1/h burst 10")
+    result = announce.enqueue()
+    app.run(burst=True)
+    is_in_debt = app.store.limits()[0].next_start_at > app.store.now() + 900 * 3600
+    return [entry.value for entry in result.stream()] == [result.id], result.record().progress.done, is_in_debt
+"""
+    assert evaluate(tmp_path, setup, "observe()") == ("(True, 0.5, True)", [])
+
+
+def test_a_log_filter_is_not_warned(tmp_path: Path) -> None:
+    setup = """
+@app.task
+def log_in_thread() -> list[int]:
+    in_own_thread(logging.warning, "")
+    return in_thread()
+"""
+    assert evaluate(tmp_path, JOB_FILTER + setup, "run(log_in_thread)") == ("[0, 0, 0]", [JOB_ID_LINE])
+
+
+def test_to_thread_and_parallel_steps_have_their_job(tmp_path: Path) -> None:
+    setup = """
+@app.task
+async def to_thread() -> bool:
+    return await asyncio.to_thread(job_id) == job_id() != 0
+
+@app.task
+def parallel() -> bool:
+    return rota.current_job().parallel({"first": job_id, "second": job_id}) == [job_id()] * 2
+"""
+    assert evaluate(tmp_path, setup, "run(to_thread), run(parallel)") == ("True True", [])
+
+
+def test_a_direct_call_is_not_warned_while_no_job_is_running(tmp_path: Path) -> None:
+    """A unit test may call a task, threads and all, after other tests have run jobs."""
+    setup = """
+app.task(name="succeeds")(lambda: None)
+app.task(name="fails", max_attempts=1)(lambda: 1 / 0)
+logging.getLogger("rota.worker").addFilter(lambda record: False)
+
+def run_other_tests():
+    for name in ("succeeds", "fails"):
+        app.by_name(name).enqueue()
+    return app.drain(raises=False)
+"""
+    assert evaluate(tmp_path, setup, "run_other_tests(), job_id(), in_thread()") == ("2 0 [0, 0, 0]", [])
+
+
+def test_the_main_thread_and_rotas_threads_are_not_warned_beside_a_job(tmp_path: Path) -> None:
+    setup = """
+is_running, may_end = threading.Event(), threading.Event()
+
+@app.task
+def wait():
+    is_running.set()
+    may_end.wait()
+
+def call_beside_a_job():
+    wait.enqueue()
+    with ThreadPoolExecutor(1) as pool, ThreadPoolExecutor(1, thread_name_prefix="rota-service") as rotas_own:
+        pool.submit(app.drain)
+        is_running.wait()
+        ids = [job_id(), rotas_own.submit(job_id).result()]
+        may_end.set()
+    return ids
+"""
+    assert evaluate(tmp_path, setup, "call_beside_a_job()") == ("[0, 0]", [])
+
+
+@pytest.mark.parametrize("error", ["OSError", "SystemExit"])
+def test_a_log_filter_that_raises_changes_no_outcome(tmp_path: Path, error: str) -> None:
+    setup = f"""
+refused = []
+
+def refuse(record):
+    refused.append(record)
+    raise {error}("the disk is full")
+
+logging.getLogger("rota.tasks").addFilter(refuse)
+"""
+    assert evaluate(tmp_path, setup, "run(in_thread), len(refused)") == ("[0, 0, 0] 1", [])
