@@ -40,10 +40,15 @@ def observe(folder: Path, **scenario: Any) -> dict[str, Seen]:
         hanging = [
             job for key, job in seen.items() if key[0].isdigit() and program_of(key, scenario)["ending"] == "time out"
         ]
-        in_time = [sum(job.get("hangs", [])) >= max(job["attempts"], len(job["errors"])) for job in hanging]
+        in_time = [sum(job.get("hangs", [])) >= count_runs(job) for job in hanging]
         if all(in_time) and not seen["neighbour"]["dead"]:
             break
     return seen
+
+
+def count_runs(job: Seen) -> int:
+    """A checkpoint resets a job's attempts, so count its outcomes too."""
+    return max(job["attempts"], len(job["errors"]) + (job["state"] == "done"))
 
 
 def program_of(key: str, scenario: dict[str, Any]) -> Choice:
