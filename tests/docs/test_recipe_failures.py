@@ -38,6 +38,7 @@ from sqlalchemy.orm import sessionmaker
 
 import rota
 from contrib.project import project
+from rota.testing import ManualClock
 from rota.testing import Testing as Jobs
 from rota.worker import policy
 from support.mail import BlockedMailHandler
@@ -1027,3 +1028,43 @@ def test_alert_recipe_acknowledges_other_jobs_while_the_mail_handler_blocks(
     assert alerts == [(job_id, LookupError) for job_id in dead]
     console = capsys.readouterr().err
     assert (console.count("ERROR job_dead"), console.count("blocking_log_handler")) == (30, 0)
+
+
+# Cron and events
+
+
+def test_workers_that_start_together_run_a_start_up_job_once(tmp_path: Path) -> None:
+    runs = []
+
+    def start_worker() -> None:
+        app = rota.App(store)
+        refresh = app.task(name="refresh", queue="reports")(lambda: runs.append("refresh"))
+        app.schedule(HOUR, refresh.item())
+
+        @app.resource
+        def refresh_at_start_up() -> Iterator[None]:
+            refresh.using(unique_key="refresh:start-up", unique_for=60).enqueue()
+            yield
+
+        app.drain()
+
+    with rota.open(f"sqlite:///{tmp_path}/jobs.db", clock=(clock := ManualClock())) as store:
+        for seconds, expected_runs in [(0, 1), (1, 1), (60, 2)]:
+            clock.advance(seconds)
+            start_worker()
+            assert len(runs) == expected_runs
+
+
+def test_even_the_first_event_can_have_headers(tmp_path: Path) -> None:
+    url, codec = f"sqlite:///{tmp_path}/events.db", rota.TypedCodec(timedelta)
+    with rota.open(url) as store:
+        store.transport("delays", codec=codec)
+        for days in (1, 2):
+            store.queue("delays", codec=codec).enqueue(timedelta(days), group="order-21", headers={"source": "shop"})
+
+    with rota.open(url) as store:
+        transport = store.transport("delays", codec=codec)
+        lease = transport.claim()
+
+        assert (lease.job.payload, lease.job.headers) == (timedelta(1), {"source": "shop"})
+        assert transport.claim() is None

@@ -33,23 +33,23 @@ def run(task):
     return result.get(0)
 
 @app.task(max_attempts=1)
-def in_thread() -> list[int]:
+def sync_task() -> list[int]:
     return [in_own_thread(job_id) for _ in range(3)]
 
 @app.task(max_attempts=1)
-async def in_asyncio() -> list[int]:
+async def async_task() -> list[int]:
     return [await asyncio.get_running_loop().run_in_executor(None, job_id) for _ in range(3)]
 
 @app.task(max_attempts=1, processes=True)
-def in_process() -> list[int]:
-    return in_thread()
+def process_task() -> list[int]:
+    return sync_task()
 """
 JOB_ID_LINE = SHOP.splitlines().index("    return rota.current_job().id") + 1
 WARNING = re.compile(
     r"current_job\(\) at .*script\.py:(\d+) returned a placeholder with ID 0, because thread '\w[^']*' is not running "
     r"a job\. If the thread works for a task, call current_job\(\) in the task and pass the job to the thread\n"
 )
-TASKS = ["in_thread", "in_asyncio", pytest.param("in_process", marks=pytest.mark.long)]
+TASKS = ["sync_task", "async_task", pytest.param("process_task", marks=pytest.mark.long)]
 
 DICT_CONFIG = """
 handlers = {"console": {"class": "logging.StreamHandler"}}
@@ -69,7 +69,7 @@ logging.root.addHandler(handler)
 
 
 def evaluate(folder: Path, setup: str, expression: str) -> tuple[str, list[int]]:
-    """Return an expression's value in the shop as text, and the lines that Rota warned of. It must log nothing else."""
+    """Run `SHOP` and `setup` in a new process. Return the printed expression, and the line numbers in its warnings."""
     process = run_script(folder, f"{SHOP}{setup}\nif __name__ == '__main__':\n    print({expression})")
 
     assert (process.returncode, WARNING.sub("", process.stderr).strip()) == (0, "")
@@ -88,7 +88,7 @@ def test_each_call_site_is_reported_once_for_all_jobs(tmp_path: Path) -> None:
 def elsewhere() -> int:
     return in_own_thread(lambda: rota.current_job().id)
 """
-    _, lines = evaluate(tmp_path, setup, "[run(task) for task in (in_thread, elsewhere, in_asyncio, elsewhere)]")
+    _, lines = evaluate(tmp_path, setup, "[run(task) for task in (sync_task, elsewhere, async_task, elsewhere)]")
 
     assert lines == [JOB_ID_LINE, len((SHOP + setup).splitlines())]
 
@@ -104,8 +104,8 @@ def send(job):
     job.progress(0.5)
     job.emit(job.id)
 
-@app.task(keep_done=600, processes={task == "in_process"})
-{"async " if task == "in_asyncio" else ""}def announce():
+@app.task(keep_done=600, processes={task == "process_task"})
+{"async " if task == "async_task" else ""}def announce():
     in_own_thread(send, rota.current_job())
 
 def observe():
@@ -123,7 +123,7 @@ def test_a_log_filter_is_not_warned(tmp_path: Path) -> None:
 @app.task
 def log_in_thread() -> list[int]:
     in_own_thread(logging.warning, "")
-    return in_thread()
+    return sync_task()
 """
     assert evaluate(tmp_path, JOB_FILTER + setup, "run(log_in_thread)") == ("[0, 0, 0]", [JOB_ID_LINE])
 
@@ -153,7 +153,7 @@ def run_other_tests():
         app.by_name(name).enqueue()
     return app.drain(raises=False)
 """
-    assert evaluate(tmp_path, setup, "run_other_tests(), job_id(), in_thread()") == ("2 0 [0, 0, 0]", [])
+    assert evaluate(tmp_path, setup, "run_other_tests(), job_id(), sync_task()") == ("2 0 [0, 0, 0]", [])
 
 
 def test_the_main_thread_and_rotas_threads_are_not_warned_beside_a_job(tmp_path: Path) -> None:
@@ -188,4 +188,4 @@ def refuse(record):
 
 logging.getLogger("rota.tasks").addFilter(refuse)
 """
-    assert evaluate(tmp_path, setup, "run(in_thread), len(refused)") == ("[0, 0, 0] 1", [])
+    assert evaluate(tmp_path, setup, "run(sync_task), len(refused)") == ("[0, 0, 0] 1", [])

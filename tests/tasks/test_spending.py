@@ -8,7 +8,7 @@ import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -202,11 +202,15 @@ def test_concurrent_calls_never_repeat_paid_work() -> None:
 CALLS = {"waiting": (7, True), "correction": (3, False), "refund": (-2, True)}
 
 
-def spend_in_threads(url: str, before: tuple[str, ...], after: tuple[str, ...]) -> tuple[list[list[str]], int, int]:
-    """Run a job whose first `spend` the store refuses, while other threads make calls before and after that refusal.
+class Spent(NamedTuple):
+    paid_per_run: list[list[str]]
+    """The calls that returned, and so went on to their paid work."""
+    releases: int
+    charged_in_first_run: int
 
-    Returns the calls that went on to their paid work in each run, the job's releases, and the first run's charges.
-    """
+
+def spend_in_threads(url: str, before: tuple[str, ...], after: tuple[str, ...]) -> Spent:
+    """Run a job whose first `spend` the store refuses, while other threads call before and after that refusal."""
     clock, runs = ManualClock(), []
     with rota.open(url, clock=clock) as store:
         faults, app = Faults(store), llm_app(store, "1/s burst 1")
@@ -246,22 +250,26 @@ def spend_in_threads(url: str, before: tuple[str, ...], after: tuple[str, ...]) 
 
         job = result.record()
         assert (job.state, job.attempts) == ("done", 1)
-        return runs, job.releases, charged
+        return Spent(runs, job.releases, charged)
 
 
 def test_a_call_before_the_refusal_keeps_the_job(url: str) -> None:
-    assert spend_in_threads(url, before=("waiting",), after=()) == ([["waiting", "waiting"]], 0, 14)
+    spent = spend_in_threads(url, before=("waiting",), after=())
+
+    assert spent == Spent(paid_per_run=[["waiting", "waiting"]], releases=0, charged_in_first_run=14)
 
 
 def test_a_call_after_the_refusal_does_no_paid_work(url: str) -> None:
-    assert spend_in_threads(url, before=(), after=("waiting",)) == ([[], ["waiting", "waiting"]], 1, 0)
+    spent = spend_in_threads(url, before=(), after=("waiting",))
+
+    assert spent == Spent(paid_per_run=[[], ["waiting", "waiting"]], releases=1, charged_in_first_run=0)
 
 
 def test_no_order_of_threads_repeats_paid_work() -> None:
     sequences = [kinds for length in range(3) for kinds in itertools.product(CALLS, repeat=length)]
     for before, after in itertools.product(sequences, repeat=2):
         every_call = [*before, "waiting", *after]
-        # A release does not stop the calls that never wait. They report on work, rather than admit it.
+        # A release does not stop refunds and corrections, which account for work that is already done.
         runs = [every_call] if before else [[kind for kind in after if kind != "waiting"], every_call]
         charged = sum(CALLS[kind][0] for kind in runs[0])
 

@@ -47,7 +47,7 @@ def observe(folder: Path, **scenario: Any) -> dict[str, Seen]:
 
 
 def count_runs(job: Seen) -> int:
-    """A checkpoint resets a job's attempts, so count its outcomes too."""
+    """Return how often a job ran. A checkpoint resets its attempts, so its outcomes are counted too."""
     return max(job["attempts"], len(job["errors"]) + (job["state"] == "done"))
 
 
