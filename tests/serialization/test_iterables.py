@@ -97,6 +97,15 @@ def test_items_are_validated(chat: Any) -> None:
         chat.enqueue([{"role": "user", "content": "hello", "tool_calls": [7]}])
 
 
+@pytest.mark.parametrize(("numbers", "message"), [([], "at least 1 item"), ([1, 2, 3], "at most 2 items")])
+def test_length_limits_apply(numbers: list[int], message: str) -> None:
+    codec = rota.TypedCodec(dict[str, Annotated[Iterable[int], pydantic.Field(min_length=1, max_length=2)]])
+
+    assert codec.decode(codec.encode({"numbers": [1, 2]})) == {"numbers": [1, 2]}
+    with pytest.raises(rota.PayloadError, match=message):
+        codec.encode({"numbers": numbers})
+
+
 def test_an_iterable_is_stored_like_a_list_wherever_it_is_nested() -> None:
     for nestings in product(NESTINGS, repeat=2):
         texts = []

@@ -146,14 +146,19 @@ def test_a_direct_call_is_not_warned_while_no_job_is_running(tmp_path: Path) -> 
     setup = """
 app.task(name="succeeds")(lambda: None)
 app.task(name="fails", max_attempts=1)(lambda: 1 / 0)
+app.task(name="sleeps")(lambda: rota.current_job().sleep("nap", 600))
 logging.getLogger("rota.worker").addFilter(lambda record: False)
 
+@app.task
+def snoozes():
+    raise rota.Snooze(600)
+
 def run_other_tests():
-    for name in ("succeeds", "fails"):
+    for name in ("succeeds", "fails", "sleeps", "snoozes"):
         app.by_name(name).enqueue()
     return app.drain(raises=False)
 """
-    assert evaluate(tmp_path, setup, "run_other_tests(), job_id(), sync_task()") == ("2 0 [0, 0, 0]", [])
+    assert evaluate(tmp_path, setup, "run_other_tests(), job_id(), sync_task()") == ("4 0 [0, 0, 0]", [])
 
 
 def test_the_main_thread_and_rotas_threads_are_not_warned_beside_a_job(tmp_path: Path) -> None:

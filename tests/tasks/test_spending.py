@@ -1,12 +1,16 @@
-"""`job.spend`. Contract: R6."""
+"""`job.spend`. For its effect on timeouts, see `test_spending_timeouts.py`. Contract: R6."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
 import random
+import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from inspect import iscoroutinefunction
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -15,9 +19,11 @@ import pytest
 import rota
 from rota.client import transfer
 from rota.testing import ManualClock
+from rota.worker import heartbeat
 from support.faults import Faults
 from support.wait import FOREVER, until
 from support.workers import WorkerThread, is_empty
+from tasks.spending_app import DAY, ESTIMATE, RATE, TOKENS_PER_SECOND, days_of_debt, overdraw
 
 
 def llm_app(store: rota.Store, rate: str | rota.Rate, **queue_options: Any) -> rota.App:
@@ -95,46 +101,142 @@ def test_manual_clock_releases_only_a_first_call(url: str, in_step: bool) -> Non
         assert [(result.record().attempts, result.record().releases) for result in results] == [(1, 0), (1, 1), (1, 0)]
 
 
-overdrawn_app = rota.App()
-overdrawn_app.queue("default", limits=["tokens"])
-
-
-def overdraw_and_spend() -> None:
-    job = rota.current_job()
-    job._job.context.engine.spend("tokens", 10_000, None)
-    job.spend("tokens", 1)
-
-
-def overdraw_and_spend_in_threads() -> None:
-    job = rota.current_job()
-    job._job.context.engine.spend("tokens", 10_000, None)
+def in_pool(call: Callable[[], None]) -> None:
     with ThreadPoolExecutor(1) as pool:
-        calls = [pool.submit(job.spend, "tokens", 1) for _ in range(3)]
-    for call in calls:
-        call.result()
+        pool.submit(call).result()
 
 
-overdrawn_app.task(name="own threads", timeout=FOREVER)(overdraw_and_spend_in_threads)
-for name, options in {"thread": {}, "timeout": {"timeout": FOREVER}, "process": {"processes": True}}.items():
-    overdrawn_app.task(name=name, **options)(overdraw_and_spend)
+async def in_asyncio_task(call: Callable[[], None]) -> None:
+    async def run() -> None:
+        call()
+
+    await asyncio.create_task(run())
 
 
-@pytest.mark.parametrize("name", ["thread", "timeout", "own threads", pytest.param("process", marks=pytest.mark.long)])
-def test_timeout_or_shutdown_releases_a_waiting_job(sqlite_file: Path, name: str) -> None:
-    app = overdrawn_app
-    with rota.open(f"sqlite:///{sqlite_file}") as store:
-        store.set_limit("tokens", rate="1/s")
-        app.bind(store)
-        result = app.by_name(name).enqueue()
-        worker = WorkerThread(app, grace=FOREVER)
-        until(lambda: store.limits()[0].next_start_at > time.time() + 5_000)
-        if name in ("timeout", "own threads"):
-            until(lambda: result.record().releases)
-        worker.stop()
+async def in_to_thread(call: Callable[[], None]) -> None:
+    await asyncio.to_thread(call)
 
-        job = result.record()
-        assert (job.state, job.attempts, job.releases) == ("pending", 0, 1)
-        app.close()
+
+def in_parallel_step(call: Callable[[], None]) -> None:
+    rota.current_job().parallel({"ask": call})
+
+
+@pytest.mark.parametrize("elsewhere", [in_pool, in_asyncio_task, in_to_thread, in_parallel_step])
+def test_a_call_outside_the_handlers_thread_or_asyncio_task_is_not_refused(elsewhere: Callable[..., Any]) -> None:
+    with rota.open("memory://", clock=ManualClock()) as store:
+        app = llm_app(store, RATE)
+
+        def ask() -> Any:
+            overdraw(DAY)
+            return elsewhere(partial(rota.current_job().spend, "tokens", ESTIMATE))
+
+        async def ask_async() -> None:
+            await ask()
+
+        result = app.task(keep_done=FOREVER)(ask_async if iscoroutinefunction(elsewhere) else ask).enqueue()
+        app.drain()
+
+        assert (result.record().state, result.record().releases, days_of_debt(store)) == ("done", 0, 2)
+
+
+@pytest.mark.parametrize(("spends_first", "state"), [(False, "pending"), (True, "done")], ids=["mistake", "advice"])
+def test_a_call_under_asyncio_run_can_be_refused_unless_the_task_spends_first(spends_first: bool, state: str) -> None:
+    with rota.open("memory://", clock=ManualClock()) as store:
+        app = llm_app(store, RATE)
+
+        @app.task(keep_done=FOREVER)
+        def ask() -> None:
+            job = rota.current_job()
+            if spends_first:
+                job.spend("tokens", 1)
+            overdraw(DAY)
+            asyncio.run(in_asyncio_task(partial(job.spend, "tokens", 1)))
+
+        result = ask.enqueue()
+        app.drain()
+
+        assert result.record().state == state
+
+
+def test_a_refused_call_that_keeps_its_job_waits() -> None:
+    with rota.open("memory://") as store:
+        faults, app, paid, has_ended = Faults(store), llm_app(store, RATE), [], threading.Event()
+
+        @app.task(timeout=FOREVER)
+        def ask() -> None:
+            job = rota.current_job()
+
+            def overtake_first_call(args: Any) -> None:
+                del faults.fails["spend"]
+                in_pool(lambda: job.spend("tokens", 1, wait=False))
+
+            overdraw(DAY)
+            faults.fails["spend"] = overtake_first_call
+            try:
+                job.spend("tokens", ESTIMATE)
+                paid.append(job.id)
+            finally:
+                has_ended.set()
+
+        ask.enqueue()
+        worker = WorkerThread(app)
+        try:
+            until(lambda: days_of_debt(store) == 2)
+        finally:
+            worker.stop(now=True)
+        until(has_ended.is_set)
+
+        assert paid == []
+
+
+def test_a_job_that_has_lost_its_lease_can_only_correct_its_estimate(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(heartbeat, "RENEWAL_FRACTION", 0.005)  # The next renewal finds the job cancelled.
+    with rota.open("memory://") as store:
+        app, paid = llm_app(store, RATE), []
+
+        @app.task
+        def ask() -> None:
+            job = rota.current_job()
+            store.queue().cancel(job.id)
+            until(lambda: job.is_lost)
+            try:
+                job.spend("tokens", 2 * ESTIMATE)
+                paid.append(job.id)
+            finally:
+                job.spend("tokens", ESTIMATE, wait=False)
+
+        ask.enqueue()
+        app.run(burst=True, signals=False)
+        until(lambda: days_of_debt(store))
+
+        assert (paid, days_of_debt(store)) == ([], 1)
+
+
+@pytest.mark.parametrize("relief", ["refund", "higher rate"])
+def test_nothing_shortens_a_wait(relief: str) -> None:
+    with rota.open("memory://") as store:
+        app, paid = llm_app(store, RATE), []
+
+        @app.task
+        def ask(debt: int) -> None:
+            overdraw(debt)
+            rota.current_job().spend("tokens", debt * TOKENS_PER_SECOND)
+            paid.append(debt)
+
+        ask.enqueue(DAY)
+        worker = WorkerThread(app)
+        try:
+            until(lambda: days_of_debt(store) == 2)
+            if relief == "refund":
+                store.queue().context.engine.spend("tokens", -3 * ESTIMATE, None)
+            else:
+                store.set_limit("tokens", rate="1000000/s burst 100")
+            ask.enqueue(0)
+            until(lambda: paid)
+        finally:
+            worker.stop()
+
+        assert paid == [0]
 
 
 def test_debt_survives_a_copy(url: str, tmp_path: Path) -> None:
@@ -237,8 +339,11 @@ def spend_in_threads(url: str, before: tuple[str, ...], after: tuple[str, ...]) 
                 store.queue().context.engine.spend("tokens", 100, None)  # Another worker overdraws the quota.
             runs.append(paid)
             faults.fails["spend"] = overtake_first_call
-            for kind in ("waiting", *after):
-                ask_in_thread(kind)
+            try:
+                ask("waiting")
+            finally:
+                for kind in after:
+                    ask_in_thread(kind)
             for call in calls:
                 call.result()
 

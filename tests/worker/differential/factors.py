@@ -38,7 +38,8 @@ PROGRAM = {
     "progress": FLAG,
     "emit": FLAG,
     "log": FLAG,
-    "spend": FLAG,
+    "spend": (None, "at once", "with a wait"),
+    "catches_retry": FLAG,
     "follow_up": FLAG,
     "own_thread": FLAG,
 }

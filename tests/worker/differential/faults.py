@@ -6,6 +6,7 @@ import multiprocessing
 from typing import Any
 from unittest.mock import patch
 
+from rota.tasks import outcomes
 from rota.worker import handlers, policy, verdict
 from rota.worker.executors.child import ChildJob
 from rota.worker.microbatch import MicrobatchHandler
@@ -51,6 +52,10 @@ def sync_middleware_blocks_the_loop() -> None:
     patch.object(MicrobatchHandler, "__init__", initialize).start()
 
 
+def swallowed_retry_is_silent() -> None:
+    patch.object(outcomes, "_record_request").start()
+
+
 FAULTS = {
     fault.__name__: fault
     for fault in (
@@ -60,5 +65,6 @@ FAULTS = {
         hooks_miss_the_cause_of_a_retry,
         retry_runs_beside_a_thread,
         sync_middleware_blocks_the_loop,
+        swallowed_retry_is_silent,
     )
 }

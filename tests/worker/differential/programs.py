@@ -17,14 +17,18 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import rota
+from rota.engines.sqlite.queue import SqliteQueue
+from rota.model.rows import Charge
 from rota.worker.runtime import event_loop
 from worker.differential import faults
 
 SCENARIO = json.loads(Path("scenario.json").read_text())
 SETUP, TIMEOUT = SCENARIO["setup"], SCENARIO["timeout"]
 NEIGHBOUR = "neighbour"
+SLOW_LIMIT = "milliseconds"
 logger = logging.getLogger("program")
 running: set[str] = set()
 
@@ -55,12 +59,13 @@ def end(key: str, ending: str) -> Any:
         "raise store error": rota.EngineFull("full"),
         "exit": SystemExit("bye"),
         "fail_on": PermissionError("denied"),
-        "Retry": rota.Retry(delay=0, reason="later"),
         "Fail": rota.Fail("never"),
     }
     vars(errors["raise unpicklable"])["lock"] = threading.Lock()
     if ending.endswith("once") and is_first_time(key):
         raise rota.Snooze(0) if ending == "Snooze once" else errors["raise"]
+    if ending == "Retry":  # Merely creating one would get the other endings a warning.
+        raise rota.Retry(delay=0, reason="later")
     if ending.endswith("in except"):
         try:
             raise ConnectionError("refused")
@@ -105,6 +110,12 @@ class Program:
             logger.warning("working")
         if does["spend"]:
             await self.call("spend", "tokens", 1)
+        if does["spend"] == "with a wait":
+            uses_up_timeout = does["ending"] == "time out" and self.job.attempts == 1
+            await self.call("spend", SLOW_LIMIT, round(1000 * TIMEOUT) if uses_up_timeout else 1)
+        if does["catches_retry"]:
+            with suppress(Exception):
+                raise rota.Retry
         if does["follow_up"]:
             follow_up = app.by_name("follow_up", queue="follow_ups")
             await follow_up.aenqueue(key=self.key) if self.is_async else follow_up.enqueue(key=self.key)
@@ -203,11 +214,18 @@ class WorkerLog(logging.Handler):
     def emit(self, record: Any) -> None:
         if record.event in ("job_failed", "job_dead", "lease_lost", "error_after_settlement"):
             note("worker log", [record.event, (record.error or "").partition(":")[0]])
+        elif record.event == "retry_ignored":
+            note("retry ignored", True)
 
 
 class ThreadWarnings(logging.Handler):
     def emit(self, record: Any) -> None:
         note("warned", True, record.args[0].partition(":")[0])
+
+
+def spend(queue: SqliteQueue, limit: str, amount: int, *args: Any, original: Any = SqliteQueue.spend) -> Any:
+    """Make a call on `SLOW_LIMIT` wait for its amount. A real debt would hold up all the other programs too."""
+    return Charge(amount * 1000, is_charged=True) if limit == SLOW_LIMIT else original(queue, limit, amount, *args)
 
 
 def instrument(app: rota.App, *queues: str) -> None:
@@ -232,6 +250,7 @@ if SETUP["sentry"]:
 logger.propagate = False
 logger.addHandler(rota.JobLogHandler() if SETUP["job_log"] else logging.NullHandler())
 logging.getLogger("rota.tasks").addHandler(ThreadWarnings())
+patch.object(SqliteQueue, "spend", spend).start()
 faults.FAULTS.get(SCENARIO["fault"], lambda: None)()
 
 OPTIONS = {
