@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import logging
 from collections import defaultdict
@@ -83,6 +84,8 @@ def main() -> None:
     for django_app in django_apps:
         programs.instrument(django_app, "default")
 
+    # A transaction left open makes Rota collect garbage, which stalls every job. Keep that short of their timeouts.
+    gc.freeze()
     jobs = enqueue_all(["drain", "async drain"])
     app.drain(raises=False)
     jobs |= enqueue_all([way for way in factors.WAYS if "drain" not in way])
