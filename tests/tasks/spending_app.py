@@ -7,6 +7,7 @@ import functools
 import queue
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -97,7 +98,7 @@ async def aloop(waits: list[float]) -> None:
 
 
 def fan_out(wait: float, consumers: int) -> None:
-    """Feed each consumer two pages. If `spend` ended the consumers, `join` would hang."""
+    """Feed each consumer two pages. If a refusal ended the consumers, the task would wait for them until its timeout."""
     job, pages = rota.current_job(), queue.Queue[int]()
 
     def consume() -> None:
@@ -108,11 +109,12 @@ def fan_out(wait: float, consumers: int) -> None:
             pages.task_done()
 
     overdraw(wait)
-    for _ in range(consumers):
-        threading.Thread(target=consume, daemon=True).start()
     for page in range(2 * consumers):
         pages.put(page)
-    pages.join()
+    with ThreadPoolExecutor(consumers) as pool:
+        for _ in range(consumers):
+            pool.submit(consume)
+        until(lambda: not pages.unfinished_tasks or job.is_lost)  # Like `join`, but it ends at a timeout.
 
 
 async def afan_out(wait: float, consumers: int) -> None:
@@ -143,7 +145,7 @@ async def agive_up() -> None:
     job = rota.current_job()
     await job.aspend("tokens", ESTIMATE)
     call = asyncio.create_task(job.aspend("tokens", ESTIMATE))
-    await asyncio.to_thread(until, lambda: days_of_debt(app.store) == 2)
+    await asyncio.to_thread(until, lambda: job.is_lost or days_of_debt(app.store) == 2)
     await asyncio.wait([call], timeout=0.2)
     call.cancel()
 
