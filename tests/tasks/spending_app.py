@@ -98,7 +98,7 @@ async def aloop(waits: list[float]) -> None:
 
 
 def fan_out(wait: float, consumers: int) -> None:
-    """Feed each consumer two pages. If a refusal ended the consumers, the task would wait for them until its timeout."""
+    """Feed each consumer two pages. If a refusal ended the consumers, the task would hang."""
     job, pages = rota.current_job(), queue.Queue[int]()
 
     def consume() -> None:

@@ -230,13 +230,13 @@ def test_nothing_shortens_a_wait(relief: str) -> None:
             if relief == "refund":
                 store.queue().context.engine.spend("tokens", -3 * ESTIMATE, None)
             else:
-                store.set_limit("tokens", rate="1000000/s burst 100")
-            ask.enqueue(0)
+                store.set_limit("tokens", rate="2000/s burst 100")
+            ask.enqueue(1)  # Its own short wait gives the first job time to notice, if it could.
             until(lambda: paid)
         finally:
             worker.stop()
 
-        assert paid == [0]
+        assert paid == [1]
 
 
 def test_debt_survives_a_copy(url: str, tmp_path: Path) -> None:
