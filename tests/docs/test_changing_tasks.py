@@ -109,9 +109,9 @@ def test_a_job_that_waited_runs_on_a_new_worker_unless_it_is_a_day_old(site: Sit
 
 def test_a_version_changes_only_new_workflows(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     (final,) = re.findall(r"`(version: Literal\[2\])`", PAGE)
-    first = site.deploy(UNVERSIONED.text.replace("rota.App()", "app"))
-    second = site.deploy(VERSIONED.text)
-    third = site.deploy(VERSIONED.text.replace("version: int = 1", final).replace("version >= 2", "True"))
+    unversioned, versioned = (block.text.replace("rota.App()", "app") for block in (UNVERSIONED, VERSIONED))
+    first, second = site.deploy(unversioned), site.deploy(versioned)
+    third = site.deploy(versioned.replace("version: int = 1", final).replace("version >= 2", "True"))
 
     first.fulfil.enqueue(1)
     first.app.drain()
