@@ -15,6 +15,7 @@ import pytest
 
 import rota
 from rota.tasks.spending import PAUSE_AHEAD
+from rota.worker import watchdog
 from support.wait import FOREVER, until
 from support.workers import WorkerThread
 from tasks import spending_app
@@ -30,6 +31,12 @@ _store_numbers = itertools.count()
 @pytest.fixture(autouse=True)
 def in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture(autouse=True)
+def keep_waiting_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine, a worker would release a job that is slow to start, and so add to its `releases`."""
+    monkeypatch.setattr(watchdog, "MAX_START_WAIT", FOREVER)
 
 
 @contextmanager
@@ -106,7 +113,8 @@ def test_a_first_call_beyond_half_of_the_timeout_is_released_without_a_charge(ex
         result = app.by_name(f"{task} in {executor}").enqueue()
 
         assert wait_for_refusal_or_charge(app.store) == "refused"
-        assert (result.record().state, result.record().attempts, take_notes()) == ("pending", 0, [])
+        job = result.record()
+        assert (job.state, job.attempts, job.releases, take_notes()) == ("pending", 0, 1, [])
 
 
 @EVERY_EXECUTOR
@@ -117,7 +125,8 @@ def test_shutdown_releases_a_waiting_job_without_a_refund(executor: str) -> None
         worker.stop()
 
         job = result.record()
-        assert (job.state, job.attempts, days_of_debt(app.store), take_notes()) == ("pending", 0, 2, [])
+        assert (job.state, job.attempts, job.releases, take_notes()) == ("pending", 0, 1, [])
+        assert days_of_debt(app.store) == 2
 
 
 @pytest.mark.long
