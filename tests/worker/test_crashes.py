@@ -42,10 +42,15 @@ def test_killed_worker_stops_its_children_and_its_jobs_are_redelivered(
     until(lambda: not any(is_alive(child.pid) for child in children))
 
 
+def times_claimed(job: rota.records.JobRecord) -> int:
+    """Count a job's claims. Its attempts would miss some, because a release refunds the attempt."""
+    return job.attempts + job.releases
+
+
 def kill_while_it_has_jobs(
     queue: rota.Queue, program: WorkerProcess, enqueue_more: Callable[[int], object]
 ) -> dict[int, tuple[int, float]]:
-    """Kill a worker. Map the ID of each job that it held to its attempts and the time of the kill."""
+    """Kill a worker. Map the ID of each job that it held to its number of claims and the time of the kill."""
     tries = itertools.count(1)
 
     def stop_with_jobs() -> list[rota.records.JobRecord]:
@@ -63,7 +68,7 @@ def kill_while_it_has_jobs(
 
     claimed = until(stop_with_jobs)
     program.kill()
-    return {job.id: (job.attempts, time.time()) for job in claimed}
+    return {job.id: (times_claimed(job), time.time()) for job in claimed}
 
 
 @pytest.mark.long
@@ -94,7 +99,8 @@ def test_ordered_groups_stay_in_order_while_workers_are_killed(
         # The result is the handler's start time.
         assert job.result >= ends.get(job.group, 0)
         ends[job.group] = job.done_at or 0
-    # Unless its ack was already in flight, each job of a killed worker ran again.
+    # Unless its ack was already in flight, each job of a killed worker was claimed again. That follows a lease expiry,
+    # or the release of a prefetched job, which can also be in flight.
     for job in done:
-        attempts, killed_at = killed.get(job.id, (0, 0.0))
-        assert job.attempts > attempts or job.result < killed_at
+        claims, killed_at = killed.get(job.id, (0, 0.0))
+        assert times_claimed(job) > claims or job.result < killed_at
