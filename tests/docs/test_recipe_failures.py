@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import logging
 import os
@@ -196,6 +197,31 @@ def test_the_retry_filters_cover_the_errors_of_http_clients(load: Load, receiver
             app.drain(raises=False)
 
             assert [job.attempts for job in jobs.records("pending")] == [1, 1, 1], option
+
+
+def test_the_httpx_filter_retries_requests_that_fail_together(load: Load) -> None:
+    (option,) = read_inline_code("guides/retries.md", r"retry_on=httpx\.\w+")
+    app = rota.App()
+
+    @app.task(**eval(f"dict({option})", {"httpx": httpx2}))
+    async def fetch_all(url: str) -> None:
+        async def fetch() -> None:
+            with httpx2.Client(timeout=WAIT_TIMEOUT, verify=False) as client:
+                # This blocks, so all three fail before the task group can cancel any.
+                client.get(url)
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(3):
+                group.create_task(fetch())
+
+    with app.testing() as jobs, socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        result = fetch_all.enqueue(f"http://127.0.0.1:{refusing.getsockname()[1]}")
+        run_to_the_end(app, jobs)
+        job = result.record()
+
+    assert (job.state, job.attempts) == ("dead", 3)
+    assert all("(3 sub-exceptions)" in failure.error for failure in job.failures)
 
 
 def test_the_retry_function_does_not_wait_days_after_a_network_error(load: Load) -> None:

@@ -136,6 +136,10 @@ async def afan_out(wait: float, consumers: int) -> None:
         await pages.join()
 
 
+def fan_out_in_own_loop(wait: float, consumers: int) -> None:
+    asyncio.run(afan_out(wait, consumers))
+
+
 def give_up() -> None:
     asyncio.run(agive_up())
 
@@ -152,7 +156,7 @@ async def agive_up() -> None:
 
 def run(program: str, arguments: dict[str, Any], hangs: bool) -> None:
     job = rota.current_job()
-    {"loop": loop, "fan out": fan_out, "give up": give_up}[program](**arguments)
+    {"loop": loop, "fan out": fan_out, "own loop": fan_out_in_own_loop, "give up": give_up}[program](**arguments)
     if hangs and not job.is_lost:
         note("hangs")
         until(lambda: job.is_lost, FOREVER)

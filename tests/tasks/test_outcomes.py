@@ -47,7 +47,7 @@ def test_exceptions_are_retried_until_attempts_run_out(app: rota.App, jobs: Any)
         ({"fail_on": Exception}, rota.Retry(delay=5), "pending"),
         # An asyncio.TaskGroup raises a group.
         ({"fail_on": LookupError}, ExceptionGroup("", [KeyError()]), "dead"),
-        ({"fail_on": LookupError}, ExceptionGroup("", [KeyError(), OSError()]), "pending"),
+        ({"fail_on": LookupError}, ExceptionGroup("", [KeyError(), OSError()]), "dead"),
         ({}, ExceptionGroup("", [ExceptionGroup("", [rota.Fail("no")])]), "dead"),
         ({"retry_on": OSError}, SystemExit(1), "pending"),
         ({}, rota.Fail("no"), "dead"),

@@ -7,12 +7,13 @@ import itertools
 import random
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from inspect import iscoroutinefunction
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 import pytest
 
@@ -139,21 +140,99 @@ def test_a_call_outside_the_handlers_thread_or_asyncio_task_is_not_refused(elsew
         assert (result.record().state, result.record().releases, days_of_debt(store)) == ("done", 0, 2)
 
 
-@pytest.mark.parametrize(("spends_first", "state"), [(False, "pending"), (True, "done")], ids=["mistake", "advice"])
-def test_a_call_under_asyncio_run_can_be_refused_unless_the_task_spends_first(spends_first: bool, state: str) -> None:
+async def in_main_coroutine(call: Callable[[], None]) -> None:
+    call()
+
+
+@pytest.mark.parametrize(("caller", "state"), [(in_main_coroutine, "pending"), (in_asyncio_task, "done")])
+def test_a_call_under_asyncio_run_is_refused_only_in_the_loops_only_task(
+    caller: Callable[..., Any], state: str
+) -> None:
     with rota.open("memory://", clock=ManualClock()) as store:
         app = llm_app(store, RATE)
 
         @app.task(keep_done=FOREVER)
         def ask() -> None:
-            job = rota.current_job()
-            if spends_first:
-                job.spend("tokens", 1)
             overdraw(DAY)
-            asyncio.run(in_asyncio_task(partial(job.spend, "tokens", 1)))
+            asyncio.run(caller(partial(rota.current_job().spend, "tokens", 1)))
 
         result = ask.enqueue()
         app.drain()
+
+        assert result.record().state == state
+
+
+def test_gathered_calls_list_the_loops_tasks_at_most_once() -> None:
+    """Listing them for each call would take quadratic time."""
+    with rota.open("memory://", clock=ManualClock()) as store:
+        app = llm_app(store, RATE)
+
+        async def ask_all() -> int:
+            with patch("asyncio.all_tasks", wraps=asyncio.all_tasks) as all_tasks:
+                await asyncio.gather(*(rota.current_job().aspend("tokens", 1) for _ in range(2_000)))
+            return all_tasks.call_count
+
+        result = app.task(name="ask", keep_done=FOREVER)(lambda: asyncio.run(ask_all())).enqueue()
+        app.drain()
+
+        assert result.get(wait=0) <= 1
+
+
+def test_a_call_in_async_middleware_around_a_sync_task_is_not_refused() -> None:
+    """Contract: K15."""
+    with rota.open("memory://", clock=ManualClock()) as store:
+        app = llm_app(store, RATE)
+
+        @app.around
+        async def pay() -> AsyncIterator[None]:
+            overdraw(DAY)
+            await rota.current_job().aspend("tokens", ESTIMATE)
+            yield
+
+        result = app.task(name="ask", keep_done=FOREVER)(lambda: None).enqueue()
+        app.drain()
+
+        assert (result.record().state, result.record().releases, days_of_debt(store)) == ("done", 0, 2)
+
+
+@pytest.mark.parametrize(("place", "days"), [("task", 2), ("step", 1)], ids=["mistake", "advice"])
+def test_a_workflow_that_resumes_is_charged_again_unless_it_spends_in_the_step(place: str, days: int) -> None:
+    clock = ManualClock()
+    with rota.open("memory://", clock=clock) as store:
+        app, start = llm_app(store, RATE), clock.now()
+
+        @app.task
+        def summarize() -> None:
+            job = rota.current_job()
+            spend = partial(job.spend, "tokens", ESTIMATE)
+            job.step("ask", spend) if place == "step" else spend()
+            job.sleep("review", DAY)
+
+        summarize.enqueue()
+        app.drain()
+        clock.advance(DAY + 1)
+
+        assert app.drain() == 1
+        assert round((clock.now() - start) / DAY) + days_of_debt(store) == days
+
+
+@pytest.mark.parametrize(("spends_first", "state"), [(False, "dead"), (True, "done")], ids=["mistake", "advice"])
+def test_a_wait_counts_towards_the_tasks_own_deadline_unless_it_comes_first(spends_first: bool, state: str) -> None:
+    with rota.open("memory://") as store:
+        app = llm_app(store, RATE)
+
+        @app.task(max_attempts=1, keep_done=FOREVER)
+        async def ask() -> None:
+            job = rota.current_job()
+            overdraw(0.3 if spends_first else DAY)
+            if spends_first:
+                await job.aspend("tokens", 1)
+            async with asyncio.timeout(0.01):
+                if not spends_first:
+                    await job.aspend("tokens", 1)
+
+        result = ask.enqueue()
+        app.drain(raises=False)
 
         assert result.record().state == state
 

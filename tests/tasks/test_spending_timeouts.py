@@ -93,6 +93,11 @@ def test_a_tasks_own_consumers_wait_instead_of_being_refused(executor: str) -> N
     check(executor, "fan out", lambda timeout: {"wait": 2 * timeout, "consumers": 1}, paid=2, hangs=False)
 
 
+@pytest.mark.parametrize("executor", ["thread", pytest.param("process", marks=pytest.mark.long)])
+def test_consumers_under_asyncio_run_wait_instead_of_being_refused(executor: str) -> None:
+    check(executor, "own loop", lambda timeout: {"wait": 2 * timeout, "consumers": 1}, paid=2, hangs=False)
+
+
 @pytest.mark.long
 @EVERY_EXECUTOR
 def test_overlapping_waits_count_once(executor: str) -> None:

@@ -540,6 +540,46 @@ def test_subprocess_terminated_with_the_worker_costs_no_attempt(tmp_path: Path, 
     assert result.stdout == f"{dead}\n", result.stderr
 
 
+TASK_GROUP_APP = """
+import asyncio, os, signal, subprocess, sys
+import rota
+
+app = rota.App("memory://")
+
+async def check(program: subprocess.Popen) -> None:
+    try:
+        raise subprocess.CalledProcessError(program.wait(), program.args)
+    except subprocess.CalledProcessError:
+        if sys.argv[1] == "Retry":
+            raise rota.Retry
+        raise
+
+async def convert_all() -> None:
+    programs = [subprocess.Popen(["sleep", "300"]) for _ in range(3)]
+    os.killpg(0, signal.SIGTERM)
+    async with asyncio.TaskGroup() as group:
+        for program in programs:
+            group.create_task(check(program))
+
+@app.task(max_attempts=1, fail_on=subprocess.CalledProcessError)
+def convert() -> None:
+    asyncio.run(convert_all())
+
+os.setsid()
+result = convert.enqueue()
+app.run()
+print(result.record().state, result.record().attempts)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("error", ["CalledProcessError", "Retry"])
+def test_subprocesses_of_a_task_group_terminated_with_the_worker_cost_no_attempt(tmp_path: Path, error: str) -> None:
+    """Contract: K6, K19."""
+    result = run_script(tmp_path, TASK_GROUP_APP, error)
+    assert result.stdout == "pending 0\n", result.stderr
+
+
 @MEMORY
 def test_drain_does_not_wait_for_a_stop_signal(store: rota.Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rota.worker.handlers.DELIVERY_WINDOW", FOREVER)

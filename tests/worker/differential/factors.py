@@ -24,6 +24,7 @@ ENDINGS = {
     "raise store error": ("dead", 2, "EngineFull"),
     "exit": ("dead", 2, "SystemExit"),
     "fail_on": ("dead", 1, "PermissionError"),
+    "not in retry_on": ("dead", 1, "ZeroDivisionError"),
     "Retry": ("dead", 2, "Retry"),
     "Retry in except": ("dead", 2, "ConnectionError"),
     "Fail": ("dead", 1, "Fail"),
@@ -33,6 +34,7 @@ ENDINGS = {
 }
 PROGRAM = {
     "ending": tuple(ENDINGS),
+    "several_errors": FLAG,
     "ack": (None, "first", "finally"),
     "step": (None, "first", "around the ending"),
     "progress": FLAG,
@@ -57,13 +59,23 @@ WAYS = (
     "django",
     "async django",
 )
+ONE_ERROR = "one error"
+"""An extra way for programs that raise several errors: in a thread, and with just one of them."""
 PLAIN = {name: values[0] for name, values in PROGRAM.items()}
 BARE = {name: values[0] for name, values in SETUP.items()}
 FULL = dict.fromkeys(SETUP, True) | {"middleware": "sync"}
 
 
+def raises_several(program: Mapping[str, Any]) -> bool:
+    """Return whether a program raises its ending's error three times, in an `ExceptionGroup`."""
+    ending = program["ending"]
+    return program["several_errors"] and not ending.startswith("return") and ending not in ("exit", "time out")
+
+
 def can_run(program: Mapping[str, Any], way: str) -> bool:
     """Return whether the contract lets a program run this way."""
+    if way == ONE_ERROR:
+        return raises_several(program)
     if "batch" in way:
         return not any(program[name] for name in ("ack", "step", "progress", "emit", "spend"))
     return way != "drain" or program["ending"] != "time out"

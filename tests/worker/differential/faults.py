@@ -29,7 +29,7 @@ def sentry_counts_retried_items() -> None:
 
 def retry_function_misses_a_childs_error() -> None:
     def apply(decision: verdict.Decision, *args: Any) -> None:
-        verdict.apply_retry_policy(verdict.Decision("retry", exception=Exception("a stand-in")), *args)
+        verdict.apply_retry_policy(verdict.Decision("retry", raised=Exception("a stand-in")), *args)
 
     if multiprocessing.current_process().name != "MainProcess":
         patch.object(handlers, "apply_retry_policy", apply).start()
@@ -56,6 +56,10 @@ def swallowed_retry_is_silent() -> None:
     patch.object(outcomes, "_record_request").start()
 
 
+def group_is_judged_as_a_whole() -> None:
+    patch.object(verdict, "_is_listed", return_value=True).start()
+
+
 FAULTS = {
     fault.__name__: fault
     for fault in (
@@ -66,5 +70,6 @@ FAULTS = {
         retry_runs_beside_a_thread,
         sync_middleware_blocks_the_loop,
         swallowed_retry_is_silent,
+        group_is_judged_as_a_whole,
     )
 }

@@ -23,7 +23,7 @@ import rota
 from rota.engines.sqlite.queue import SqliteQueue
 from rota.model.rows import Charge
 from rota.worker.runtime import event_loop
-from worker.differential import faults
+from worker.differential import factors, faults
 
 SCENARIO = json.loads(Path("scenario.json").read_text())
 SETUP, TIMEOUT = SCENARIO["setup"], SCENARIO["timeout"]
@@ -50,7 +50,7 @@ def is_first_time(key: str) -> bool:
     return False
 
 
-def end(key: str, ending: str) -> Any:
+def end(ending: str, is_first_run: bool) -> Any:
     """End a program in any way but a timeout."""
     errors = {
         "raise": KeyError("missing"),
@@ -59,10 +59,11 @@ def end(key: str, ending: str) -> Any:
         "raise store error": rota.EngineFull("full"),
         "exit": SystemExit("bye"),
         "fail_on": PermissionError("denied"),
+        "not in retry_on": ZeroDivisionError("empty"),
         "Fail": rota.Fail("never"),
     }
     vars(errors["raise unpicklable"])["lock"] = threading.Lock()
-    if ending.endswith("once") and is_first_time(key):
+    if ending.endswith("once") and is_first_run:
         raise rota.Snooze(0) if ending == "Snooze once" else errors["raise"]
     if ending == "Retry":  # Merely creating one would get the other endings a warning.
         raise rota.Retry(delay=0, reason="later")
@@ -76,6 +77,16 @@ def end(key: str, ending: str) -> Any:
     if ending in errors:
         raise errors[ending]
     return {"return None": None, "return unstorable": "x" * 2_000_000}.get(ending, {"answer": 42})
+
+
+def end_with_several_errors(ending: str, is_first_run: bool) -> Any:
+    errors = []
+    for _ in range(3):
+        try:
+            return end(ending, is_first_run)
+        except Exception as error:
+            errors.append(error)
+    raise ExceptionGroup("together", errors)
 
 
 class Program:
@@ -126,7 +137,8 @@ class Program:
 
     async def end(self) -> Any:
         if self.does["ending"] != "time out":
-            return end(self.key, self.does["ending"])
+            has_several = factors.raises_several(self.does) and factors.ONE_ERROR not in self.key
+            return (end_with_several_errors if has_several else end)(self.does["ending"], is_first_time(self.key))
         note("hangs", not self.job.is_lost, self.key)  # A slow thread gets here after its timeout.
         if self.is_async:
             await asyncio.Event().wait()
@@ -256,6 +268,7 @@ faults.FAULTS.get(SCENARIO["fault"], lambda: None)()
 OPTIONS = {
     "max_attempts": 2,
     "backoff": retry_function if SETUP["retry_function"] else 0,
+    "retry_on": (KeyError, ValueError, OSError, rota.RotaError),
     "fail_on": PermissionError,
     "keep_done": 3600,
 }

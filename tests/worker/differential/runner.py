@@ -17,6 +17,7 @@ from worker.differential.programs import NEIGHBOUR, SCENARIO, TIMEOUT, app
 
 FUNCTIONS = {
     "thread": programs.run,
+    factors.ONE_ERROR: programs.run,
     "async": programs.arun,
     "decorated async": programs.decorated(programs.arun),
     "drain": programs.run,
@@ -88,7 +89,7 @@ def main() -> None:
     gc.freeze()
     jobs = enqueue_all(["drain", "async drain"])
     app.drain(raises=False)
-    jobs |= enqueue_all([way for way in factors.WAYS if "drain" not in way])
+    jobs |= enqueue_all([way for way in (*factors.WAYS, factors.ONE_ERROR) if "drain" not in way])
     # A micro-batch call cannot see its timeout, so it hangs for good. `test_microbatch.py` covers the wait for it.
     patch("rota.worker.microbatch.policy", MAX_OVERRUN=0).start()
     for each in (app, *django_apps):

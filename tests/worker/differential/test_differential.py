@@ -1,4 +1,4 @@
-"""A job behaves the same however it is run. Contract: K15."""
+"""A job behaves the same however it is run. Contract: K15, K19."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 
 from support.scripts import run_python, write_files
 from worker.differential import factors
-from worker.differential.factors import ENDINGS, FULL, PLAIN, WAYS, Choice
+from worker.differential.factors import ENDINGS, FULL, ONE_ERROR, PLAIN, WAYS, Choice
 
 SEED = int(os.environ.get("ROTA_TEST_SEED", "0"))
 SETUPS = factors.pairwise_setups()
@@ -68,7 +68,7 @@ def allow_differences(seen: Seen, reference: Seen, program: Choice, way: str) ->
         ignored.add("middleware")
     if way == "process" and program["ending"] == "raise unpicklable":
         for kind in ("hooks", "worker log"):
-            seen[kind] = json.loads(json.dumps(seen.get(kind)).replace("RemoteError", "ValueError"))
+            seen[kind] = json.loads(json.dumps(seen.get(kind)).replace("RemoteError", reported_error(program)))
     if "batch" in way:
         ignored.add("job log")
         for job in (seen, reference):
@@ -85,6 +85,22 @@ def allow_differences(seen: Seen, reference: Seen, program: Choice, way: str) ->
     return tuple(
         {kind: value for kind, value in job.items() if value and kind not in ignored} for job in (seen, reference)
     )
+
+
+def allow_other_errors(seen: Seen, reference: Seen) -> tuple[Seen, Seen]:
+    """Keep what must not depend on whether a program raises one error or several: all but how errors are reported."""
+    kinds = ("state", "attempts", "result", "retry function", "stream", "steps", "follow-ups", "ack")
+    return tuple(
+        {kind: job.get(kind) for kind in kinds}
+        | {"errors": len(job["errors"]), "hooks": [hook[:2] for hook in job.get("hooks", [])]}
+        for job in (seen, reference)
+    )
+
+
+def reported_error(program: Choice) -> str | None:
+    """Return the type of error that logs and hooks get."""
+    error = ENDINGS[program["ending"]][2]
+    return "ExceptionGroup" if error and factors.raises_several(program) else error
 
 
 def last_line(error: str) -> str:
@@ -110,7 +126,7 @@ def broken_rules(seen: Seen, setup: Choice, program: Choice, way: str) -> Iterat
         yield f"Sentry got {seen.get('sentry')} for a job that is {seen['state']}"
     if program["spend"] == "with a wait" and program["ending"] == "time out" and not hangs_in_every_run(seen):
         yield "a wait in spend counted towards the timeout"
-    state, attempts, error = ENDINGS[program["ending"]]
+    (state, attempts, _), error = ENDINGS[program["ending"]], reported_error(program)
     if (warnings := len(seen.get("retry ignored", []))) != expects_retry_ignored(program, way):
         yield f"retry_ignored was logged {warnings} times"
     if not program["ack"] and not program["step"]:
@@ -136,14 +152,17 @@ def differences(
     folder: Path, setup: Choice, programs: list[Choice], ways: Sequence[str] = WAYS, fault: str | None = None
 ) -> list[str]:
     """Run programs in several ways, and describe everything that differs from a thread or breaks a rule."""
-    seen = observe(folder, setup=setup, programs=programs, ways=["thread", *ways], fault=fault)
+    seen = observe(folder, setup=setup, programs=programs, ways=["thread", ONE_ERROR, *ways], fault=fault)
     found = [f"a healthy item of {name} is dead" for name in seen.pop("neighbour")["dead"]]
     for key, job in seen.items():
         number, way = key.split("/")
         program = programs[int(number)]
         label = f"{way}, { ({name: value for name, value in program.items() if value}) }"
-        found += [f"{label}: {rule}" for rule in broken_rules(job, setup, program, way)]
-        job, reference = allow_differences(job, seen[f"{number}/thread"], program, way)
+        if way == ONE_ERROR:
+            job, reference = allow_other_errors(job, seen[f"{number}/thread"])
+        else:
+            found += [f"{label}: {rule}" for rule in broken_rules(job, setup, program, way)]
+            job, reference = allow_differences(job, seen[f"{number}/thread"], program, way)
         kinds = sorted(kind for kind in job | reference if job.get(kind) != reference.get(kind))
         found += [f"{label}: {kind} is {job.get(kind)}, but {reference.get(kind)} in a thread" for kind in kinds]
     return found
@@ -154,6 +173,14 @@ def differences(
 )
 def test_every_ending_agrees(tmp_path: Path, endings: Iterable[str]) -> None:
     found = differences(tmp_path, FULL, [PLAIN | {"ending": ending} for ending in endings])
+    assert not found, "\n".join(found)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("step", [None, "around the ending"])
+def test_several_equal_errors_end_a_job_as_one_does(tmp_path: Path, step: str | None) -> None:
+    programs = [PLAIN | {"ending": ending, "step": step, "several_errors": True} for ending in ENDINGS]
+    found = differences(tmp_path, FULL, list(filter(factors.raises_several, programs)))
     assert not found, "\n".join(found)
 
 
@@ -175,6 +202,7 @@ def test_every_pair_of_factors_agrees(tmp_path: Path, number: int) -> None:
         ("retry_runs_beside_a_thread", {"ending": "time out"}, "thread", "two attempts ran at once"),
         ("sync_middleware_blocks_the_loop", {}, "batch", "ran on the event loop"),
         ("swallowed_retry_is_silent", {"catches_retry": True}, "process", "retry_ignored was logged 0 times"),
+        ("group_is_judged_as_a_whole", {"ending": "raise", "several_errors": True}, "async", "attempts is 2, but 1"),
     ],
 )
 def test_faults_are_caught(tmp_path: Path, fault: str, program: Choice, way: str, finding: str) -> None:
