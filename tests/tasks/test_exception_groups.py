@@ -28,7 +28,7 @@ class End(NamedTuple):
     pause: tuple[str, float] | None = None
 
 
-def run_once(error: Exception, *, in_step: bool = False, **options: Any) -> End:
+def run_once(error: Exception, *, place: str = "task", **options: Any) -> End:
     app = rota.App()
 
     def fail() -> None:
@@ -36,7 +36,13 @@ def run_once(error: Exception, *, in_step: bool = False, **options: Any) -> End:
 
     @app.task(**{"backoff": lambda attempt, error: BACKOFF} | options)
     def collect() -> None:
-        rota.current_job().step("collect", fail) if in_step else fail()
+        match place:
+            case "task":
+                fail()
+            case "step":
+                rota.current_job().step("collect", fail)
+            case "parallel step":
+                rota.current_job().parallel({"collect": fail})
 
     with app.testing() as jobs:
         result = collect.using(group="ada").enqueue()
@@ -75,7 +81,7 @@ def combine(ends: Sequence[End]) -> End:
     return End("pending", max(end.attempts for end in ends), max(end.delay for end in ends), pause)
 
 
-@pytest.mark.parametrize("in_step", [False, True])
+@pytest.mark.parametrize("place", ["task", "step", "parallel step"])
 @pytest.mark.parametrize(
     ("size", "build"),
     [
@@ -86,12 +92,12 @@ def combine(ends: Sequence[End]) -> End:
     ],
 )
 def test_the_most_severe_member_decides_with_the_longest_delay_and_the_widest_pause(
-    size: int, build: Callable[..., Exception], in_step: bool
+    size: int, build: Callable[..., Exception], place: str
 ) -> None:
     for members in itertools.product(MEMBERS, repeat=size):
         error = build(*(make() for make in members))
 
-        assert run_once(error, in_step=in_step, **FILTERS) == combine([MEMBERS[make] for make in members]), repr(error)
+        assert run_once(error, place=place, **FILTERS) == combine([MEMBERS[make] for make in members]), repr(error)
 
 
 def test_a_short_snooze_does_not_replace_the_default_backoff() -> None:
@@ -103,6 +109,13 @@ def test_a_pause_without_a_delay_lasts_for_the_backoff_rather_than_a_siblings_de
 
     assert end.delay == 5000
     assert 500 <= end.pause[1] <= 1000
+
+
+def test_a_last_attempt_pauses_the_queue_as_it_does_with_one_error() -> None:
+    first, second = (rota.Retry(delay=60, pause="queue") for _ in range(2))
+
+    assert run_once(group(first, second), max_attempts=1) == End("dead", 1, pause=("queue", 60))
+    assert run_once(first, max_attempts=1) == End("dead", 1, pause=("queue", 60))
 
 
 def test_a_subclass_may_have_a_timedelta_as_its_delay() -> None:
