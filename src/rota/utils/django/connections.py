@@ -7,7 +7,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
 
-from rota.utils.django_cursors import close_ended_cursors
+from rota.utils.django.cursors import close_ended_cursors
 
 # Depths, rather than the blocks themselves, because every call of an `@atomic` function enters the same object.
 _depths_before_job: ContextVar[dict[Any, int]] = ContextVar("rota_atomic_depths_before_job")

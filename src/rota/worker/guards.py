@@ -18,7 +18,7 @@ from typing import Any
 
 from rota.tasks.resources import Resource, aopen_resources, open_resources
 from rota.tasks.transaction_guard import TransactionGuard, roll_back
-from rota.utils.django_cursors import close_cursors, track_cursors, tracked_cursors
+from rota.utils.django.cursors import close_cursors, track_cursors, tracked_cursors
 
 PSYCOPG_POOL_SIZE = 4
 
