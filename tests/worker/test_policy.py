@@ -6,13 +6,13 @@ import pytest
 
 from rota.model.rows import Claim
 from rota.tasks.options import TaskOptions
-from rota.worker import policy, verdict
+from rota.worker import decisions, policy
 
 CLAIM = Claim(**dict.fromkeys(Claim._fields, 0))
 
 
 def test_long_errors_keep_their_start_and_end() -> None:
-    text = verdict.decide_error(ValueError("x" * 500_000 + "END"), CLAIM, TaskOptions()).error or ""
+    text = decisions.decide_error(ValueError("x" * 500_000 + "END"), CLAIM, TaskOptions()).error or ""
     assert len(text.encode()) < 65_536
     assert text.startswith("ValueError")
     assert text.endswith("END")
@@ -20,7 +20,7 @@ def test_long_errors_keep_their_start_and_end() -> None:
 
 @pytest.mark.parametrize(("releases", "ceiling"), [(0, 1), (1, 2), (5, 32), (6, 60), (10_000, 60)])
 def test_deferral_doubles_up_to_a_minute(releases: int, ceiling: float) -> None:
-    assert ceiling / 2 <= verdict.defer(CLAIM._replace(releases=releases)).delay <= ceiling
+    assert ceiling / 2 <= decisions.defer(CLAIM._replace(releases=releases)).delay <= ceiling
 
 
 def test_outage_backoff_doubles_up_to_a_second() -> None:

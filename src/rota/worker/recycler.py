@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Literal
 
 from rota.worker.config import WorkerOptions
+from rota.worker.decisions import Decision
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.handlers import UnknownTaskHandler
-from rota.worker.verdict import Decision
 
 Limit = Literal["max_jobs", "max_memory"]
 

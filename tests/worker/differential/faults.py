@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import patch
 
 from rota.tasks import outcomes
-from rota.worker import handlers, policy, verdict
+from rota.worker import decisions, handlers, policy
 from rota.worker.executors.child import ChildJob
 from rota.worker.microbatch import MicrobatchHandler
 
@@ -20,7 +20,7 @@ def child_acks_after_its_timeout() -> None:
 
 
 def sentry_counts_retried_items() -> None:
-    def end(handler: Any, job: Any, decision: verdict.Decision, *args: Any) -> verdict.Decision:
+    def end(handler: Any, job: Any, decision: decisions.Decision, *args: Any) -> decisions.Decision:
         job.fatal_error = decision.exception
         return handlers.Handler._end(handler, job, decision, *args)
 
@@ -28,15 +28,15 @@ def sentry_counts_retried_items() -> None:
 
 
 def retry_function_misses_a_childs_error() -> None:
-    def apply(decision: verdict.Decision, *args: Any) -> None:
-        verdict.apply_retry_policy(verdict.Decision("retry", raised=Exception("a stand-in")), *args)
+    def apply(decision: decisions.Decision, *args: Any) -> None:
+        decisions.apply_retry_policy(decisions.Decision("retry", raised=Exception("a stand-in")), *args)
 
     if multiprocessing.current_process().name != "MainProcess":
         patch.object(handlers, "apply_retry_policy", apply).start()
 
 
 def hooks_miss_the_cause_of_a_retry() -> None:
-    patch.object(verdict, "underlying_error", lambda error: error).start()
+    patch.object(decisions, "underlying_error", lambda error: error).start()
 
 
 def retry_runs_beside_a_thread() -> None:
@@ -57,7 +57,7 @@ def swallowed_retry_is_silent() -> None:
 
 
 def group_is_judged_as_a_whole() -> None:
-    patch.object(verdict, "_is_listed", return_value=True).start()
+    patch.object(decisions, "_is_listed", return_value=True).start()
 
 
 FAULTS = {

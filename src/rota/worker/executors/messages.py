@@ -9,7 +9,7 @@ from typing import Any
 
 from rota.model.output import Remainder
 from rota.model.rows import Claim
-from rota.worker.verdict import Decision
+from rota.worker.decisions import Decision
 
 
 @dataclass

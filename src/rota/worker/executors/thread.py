@@ -6,10 +6,10 @@ from collections.abc import Callable
 from functools import partial
 
 from rota.utils.threads import ThreadPool
+from rota.worker.decisions import Decision
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors.base import DoneCallback, Executor, execute
-from rota.worker.verdict import Decision
 
 
 class ThreadExecutor(Executor):

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from rota import telemetry
+from rota.worker.decisions import Decision
 from rota.worker.events import Events
 from rota.worker.execution import Execution
-from rota.worker.verdict import Decision
 
 
 class Tracer:

@@ -19,7 +19,7 @@ from rota.testing import ManualClock
 from support.forks import Fork
 from support.wait import WAIT_TIMEOUT, until
 
-from .limit_storm import QUEUES, run_worker
+from .limit_stress import QUEUES, run_worker
 
 VISIBILITY = 2.0
 
@@ -91,7 +91,7 @@ def test_racing_threads_respect_group_rates(store: rota.Store, seed: str) -> Non
 
 
 class Storm:
-    """Processes that work on the queues of `limit_storm`, and their logs."""
+    """Processes that work on the queues of `limit_stress`, and their logs."""
 
     def __init__(self, url: str, folder: Path, seed: str, longest: float) -> None:
         self.url, self.folder, self.seed, self.longest = url, folder, seed, longest

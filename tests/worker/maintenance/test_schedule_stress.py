@@ -13,7 +13,7 @@ import rota
 from support.forks import PROCESSES
 from support.wait import WAIT_TIMEOUT, until
 
-from .schedule_storm import SharedClock, work
+from .schedule_stress import SharedClock, work
 
 WORKERS = 10
 MINUTES = 10

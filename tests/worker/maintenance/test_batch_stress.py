@@ -11,7 +11,7 @@ import rota
 from support.forks import Fork
 from support.wait import until
 
-from .batch_storm import ENDS, make_item, run_worker
+from .batch_stress import ENDS, make_item, run_worker
 
 WORKERS = 3
 SIZES = (0, 1, 1, 2, 3, 5, 8, 20)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from .storm import Storm
+from .stress import Storm
 
 ALL_OUTCOMES = ("ack", "ack", "ack", "retry", "release", "fail")
 STORMS = {

@@ -19,7 +19,7 @@ from support.valkey import Cluster, Server
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import is_empty
 
-from .storm import Event
+from .stress import Event
 
 PROCESSES = 4
 
@@ -38,7 +38,7 @@ class Processes:
         seed = str(len(self._logs))
         self._logs.append(self._folder / f"{seed}.log")
         return subprocess.Popen(
-            [sys.executable, "-m", "engines.valkey.storm", *self._arguments, seed, self._logs[-1]],
+            [sys.executable, "-m", "engines.valkey.stress", *self._arguments, seed, self._logs[-1]],
             stdin=subprocess.PIPE,
             cwd=Path(__file__).parents[2],
         )

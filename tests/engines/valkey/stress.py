@@ -1,4 +1,4 @@
-"""A client for the crash test: `python -m engines.valkey.storm URL PARTITIONS SEED LOG`.
+"""A client for the crash test: `python -m engines.valkey.stress URL PARTITIONS SEED LOG`.
 
 It enqueues, claims and acks until its standard input is closed, and logs each confirmed operation.
 """

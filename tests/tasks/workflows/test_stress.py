@@ -27,7 +27,7 @@ from rota.utils.units import HOUR
 from support.faults import Faults
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import is_empty
-from tasks.workflows import saga_app, storm_app
+from tasks.workflows import saga_app, stress_app
 
 pytestmark = pytest.mark.long
 SCALE = int(os.environ.get("ROTA_TEST_SCALE", "1"))
@@ -74,12 +74,12 @@ def run_worker(module: ModuleType, url: str, path: Path, stdout: int) -> Iterato
 def test_workflows_survive_killed_workers(store: rota.Store, url: str, ledger: Any, tmp_path: Path) -> None:
     """Contract: F1, F2, F7, F8, F12."""
     log, queue, results = tmp_path / "repeats.log", store.queue("default"), []
-    storm_app.app.bind(store)
+    stress_app.app.bind(store)
 
-    worker = partial(run_worker, storm_app, url, log)
+    worker = partial(run_worker, stress_app, url, log)
     killed_at: Counter[str] = Counter()
     for _ in range(5 * SCALE):
-        results += [storm_app.flow.enqueue(len(results) + offset) for offset in range(10)]
+        results += [stress_app.flow.enqueue(len(results) + offset) for offset in range(10)]
         with worker(subprocess.PIPE) as output:
             phases = [next(output).strip() for _ in range(random.randint(100, 150))]
         killed_at[phases[-1]] += 1
@@ -90,7 +90,7 @@ def test_workflows_survive_killed_workers(store: rota.Store, url: str, ledger: A
 
     assert not log.exists(), log.read_text()
     assert sorted(ledger()) == sorted(
-        f"{result.id}/{turn + 1}" for result in results for turn in range(storm_app.ROUNDS)
+        f"{result.id}/{turn + 1}" for result in results for turn in range(stress_app.ROUNDS)
     )
     assert len(queue.jobs(name="double", limit=10**6)) == 2 * len(results)
     queue.purge(ids=[result.id for result in results])
