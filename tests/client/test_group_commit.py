@@ -255,7 +255,7 @@ def test_partitions_on_different_servers(hold: None) -> None:
 
 
 @pytest.mark.long
-def test_cancellation_storm(durable: rota.Store) -> None:
+def test_cancellation_under_stress(durable: rota.Store) -> None:
     queue = durable.queue("mail")
     confirmed: dict[int, int] = {}
 

@@ -1,4 +1,4 @@
-"""A storm of real signals, whose handler raises like Ctrl-C, never leaves an operation half done. Contract: C11."""
+"""A flood of real signals, whose handler raises like Ctrl-C, never leaves an operation half done. Contract: C11."""
 
 import itertools
 import random
@@ -60,7 +60,7 @@ def is_interrupted(operation: Callable[[], object], delay: float) -> bool:
     return False
 
 
-def run_storm(url: str, interrupts_per_operation: int) -> None:
+def run_stress_test(url: str, interrupts_per_operation: int) -> None:
     sys.unraisablehook = lambda unraisable: None  # Some signals arrive in finalizers.
     observer, store = rota.open(url), rota.open(url)
     expected = {}
@@ -100,7 +100,7 @@ def test_interrupted_operations_are_atomic(
     else:
         url = request.getfixturevalue(f"{engine}_url")
 
-    Fork(run_storm, url, interrupts_per_operation).finish()
+    Fork(run_stress_test, url, interrupts_per_operation).finish()
 
 
 def interrupt_at_lock(number: int) -> None:

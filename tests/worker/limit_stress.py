@@ -1,4 +1,4 @@
-"""One process of the limit storm.
+"""One process of the limit stress test.
 
 It claims jobs until it is killed or its standard input is closed, and logs each lease.
 """

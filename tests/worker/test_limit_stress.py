@@ -90,7 +90,7 @@ def test_racing_threads_respect_group_rates(store: rota.Store, seed: str) -> Non
         assert_within(sorted(starts), rota.Rate(20, per=1, burst=2))
 
 
-class Storm:
+class StressTest:
     """Processes that work on the queues of `limit_stress`, and their logs."""
 
     def __init__(self, url: str, folder: Path, seed: str, longest: float) -> None:
@@ -126,11 +126,11 @@ class Storm:
 
 
 @pytest.fixture
-def storm(url: str, tmp_path: Path, seed: str, request: pytest.FixtureRequest) -> Iterator[Storm]:
-    storm = Storm(url, tmp_path, seed, request.param)
-    yield storm
-    for _ in list(storm.processes):
-        storm.kill()
+def stress_test(url: str, tmp_path: Path, seed: str, request: pytest.FixtureRequest) -> Iterator[StressTest]:
+    stress_test = StressTest(url, tmp_path, seed, request.param)
+    yield stress_test
+    for _ in list(stress_test.processes):
+        stress_test.kill()
 
 
 def max_overlap(spans: list[tuple[float, float]]) -> int:
@@ -145,8 +145,8 @@ def max_overlap(spans: list[tuple[float, float]]) -> int:
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
-@pytest.mark.parametrize("storm", [0.1], indirect=True)
-def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.Store, storm: Storm) -> None:
+@pytest.mark.parametrize("stress_test", [0.1], indirect=True)
+def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.Store, stress_test: StressTest) -> None:
     """Contract: R1, L10."""
     store.set_limit("shared", max_running=7)
     for name in QUEUES:
@@ -154,38 +154,40 @@ def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.
             [rota.JobSpec(1, group="ab"[n % 2] if n % 3 else None, max_attempts=1000) for n in range(3000)]
         )
     for _ in range(8):
-        storm.start()
+        stress_test.start()
 
     for _ in range(2):
         # A killed worker's capacity is freed when its leases expire.
         until(lambda: store.limits()[0].running == 7)
-        storm.kill()
-        storm.start()
+        stress_test.kill()
+        stress_test.start()
         time.sleep(VISIBILITY / 4)
     until(lambda: store.limits()[0].running == 7)
-    storm.finish()
+    stress_test.finish()
 
-    spans = storm.logged()
+    spans = stress_test.logged()
     assert all(max_overlap(spans[name]) <= 5 for name in QUEUES)
     assert max_overlap([span for name in QUEUES for span in spans[name]]) <= 7
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
-@pytest.mark.parametrize("storm", [0.01], indirect=True)
+@pytest.mark.parametrize("stress_test", [0.01], indirect=True)
 @pytest.mark.parametrize("seed", ["0"])
 @pytest.mark.parametrize(("rate", "seconds"), [("20/s burst 3", 3), ("60/m", 10)], ids=str)
-def test_racing_processes_respect_a_shared_rate(store: rota.Store, storm: Storm, rate: str, seconds: float) -> None:
+def test_racing_processes_respect_a_shared_rate(
+    store: rota.Store, stress_test: StressTest, rate: str, seconds: float
+) -> None:
     """Contract: R2, L10."""
     store.set_limit("shared", rate=rate)
     for name in QUEUES:
         store.queue(name, limits=["shared"]).enqueue_many(range(500))
     for _ in range(4):
-        storm.start()
+        stress_test.start()
     until(lambda: any(queue.stats().processing or queue.stats().pending < 500 for queue in map(store.queue, QUEUES)))
     time.sleep(seconds)
-    until(lambda: sum(map(len, storm.logged().values())) > 5)
-    storm.finish()
+    until(lambda: sum(map(len, stress_test.logged().values())) > 5)
+    stress_test.finish()
 
-    times = sorted(begin for spans in storm.logged().values() for begin, _ in spans)
+    times = sorted(begin for spans in stress_test.logged().values() for begin, _ in spans)
     assert_within(times, rota.model.rates.parse(rate))

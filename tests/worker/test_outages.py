@@ -74,14 +74,14 @@ def test_no_job_is_lost_while_sessions_keep_being_terminated(
     worker, starts = tracking_app(postgres_url)
     over, database = threading.Event(), urlsplit(postgres_url).path.lstrip("/")
 
-    def storm() -> None:
+    def terminate_connections() -> None:
         while not over.wait(0.7):
             postgres_server.terminate_sessions(database)
 
     run = running(worker)
-    storming = threading.Thread(target=storm)
-    store = rota.open(postgres_url)  # Before the storm, because opening fails fast if its connection is terminated.
-    storming.start()
+    terminator = threading.Thread(target=terminate_connections)
+    store = rota.open(postgres_url)  # Open it first, because opening fails fast if its connection is terminated.
+    terminator.start()
     try:
         with store:
             queue = store.queue("q", max_attempts=50)
@@ -96,7 +96,7 @@ def test_no_job_is_lost_while_sessions_keep_being_terminated(
                 time.sleep(0.01)
     finally:
         over.set()
-        storming.join()
+        terminator.join()
     with rota.open(postgres_url) as store:
         until(lambda: is_empty(store.queue("q")))
         assert store.queue("q").stats().dead == 0

@@ -1,6 +1,6 @@
 """Many threads enqueue, claim and settle in one queue, while transactions are rolled back and connections are killed.
 
-`Storm.run` returns the problems it detected.
+`StressTest.run` returns the problems it detected.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from rota.engines.protocol import Engine
 from rota.errors import EngineBusy, EngineUnavailable, LeaseLost, OutcomeUnknown, TransactionAborted
 from rota.model.rows import Claim, ClaimRequest, JobOptions, NewJob, Outcome, Settlement
 
-QUEUE = "storm"
+QUEUE = "stress"
 TIMEOUT = 60.0
 
 # The invariants of scans.sql and groups.sql, which must hold in every snapshot. Each row is a violation.
@@ -61,7 +61,7 @@ class Run(NamedTuple):
 
 
 @dataclass
-class Storm:
+class StressTest:
     """A workload. `transactions` is the fraction of transactional settlements, and `kills` terminates connections."""
 
     options: dict[str, Any]

@@ -60,7 +60,7 @@ def participate(role: Any, path: Path, options: dict[str, Any], seed: float) -> 
         rota.open(f"sqlite:///{path}?durability=normal&busy_timeout=60") as store,
         path.with_name(f"{os.getpid()}.log").open("a") as log,
     ):
-        for entry in role(store.queue("storm", max_attempts=math.inf, backoff=0, **options), random.Random(seed)):
+        for entry in role(store.queue("stress", max_attempts=math.inf, backoff=0, **options), random.Random(seed)):
             print(json.dumps(entry), file=log, flush=True)
 
 

@@ -46,7 +46,7 @@ def main(url: str, partitions: str, seed: str, log_path: str) -> None:
     rng = random.Random(int(seed))
     os.set_blocking(0, False)
     with open_store(url) as store, open(log_path, "w", encoding="utf-8") as file:
-        queue = store.queue("storm", partitions=int(partitions), ordered=True, max_attempts=math.inf)
+        queue = store.queue("stress", partitions=int(partitions), ordered=True, max_attempts=math.inf)
 
         def log(kind: str, ids: list[int], groups: list[str | None]) -> None:
             at = time.monotonic()

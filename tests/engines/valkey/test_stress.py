@@ -111,7 +111,7 @@ def test_kills_lose_nothing_that_was_confirmed(tmp_path: Path, topology: str, pa
         processes.stop()
         events = processes.events()
         with rota.open(url) as store:
-            queue = store.queue("storm")
+            queue = store.queue("stress")
             remaining = set[int]()
             while not is_empty(queue):
                 jobs = queue.claim_batch("last", 1000, wait=WAIT_TIMEOUT)

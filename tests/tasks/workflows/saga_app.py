@@ -1,4 +1,4 @@
-"""The worker of the saga storm: `python saga_app.py URL DIRECTORY`.
+"""The worker of the saga stress test: `python saga_app.py URL DIRECTORY`.
 
 Each effect adds a line to the file `NUMBER.log` in the directory. The worker prints a line before and after it, so that
 the test can kill it at either point.

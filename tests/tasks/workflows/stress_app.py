@@ -1,4 +1,4 @@
-"""The worker of the crash storm: `python stress_app.py URL LOG`.
+"""The worker of the crash stress test: `python stress_app.py URL LOG`.
 
 Each step appends a line to the log if it finds its own checkpoint already stored. The worker prints the phases it
 reaches, at least 15 for each workflow, so that the test can kill it at any of them.

@@ -42,7 +42,7 @@ def store(url: str) -> Iterator[rota.Store]:
 
 @pytest.fixture
 def ledger(store: rota.Store, engine: str) -> Iterator[Callable[[], list[str]]]:
-    """A function that reads what the storm's atomic steps have written."""
+    """A function that reads what the stress test's atomic steps have written."""
 
     def execute(sql: str) -> list[str]:
         with store.transaction() as tx:

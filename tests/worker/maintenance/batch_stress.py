@@ -1,4 +1,4 @@
-"""One process of the batch storm. It finishes batch members in every possible way.
+"""One process of the batch stress test. It finishes batch members in every possible way.
 
 It ends when its standard input is closed and no job is left.
 """

@@ -1,4 +1,4 @@
-"""One process of the schedule storm. It only fires schedules, until it is killed."""
+"""One process of the schedule stress test. It only fires schedules, until it is killed."""
 
 from __future__ import annotations
 

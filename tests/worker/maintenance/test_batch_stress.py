@@ -18,7 +18,7 @@ SIZES = (0, 1, 1, 2, 3, 5, 8, 20)
 
 
 class Workers:
-    """The storm's worker processes."""
+    """The stress test's worker processes."""
 
     def __init__(self, url: str) -> None:
         self._url = url

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from rota.model.checkpoints import label
 from rota.tasks.workflows.definitions import UsageError
+from rota.utils.event_loops import running_task
 
 if TYPE_CHECKING:
     import asyncio
@@ -32,15 +33,6 @@ _REPETITION_ADVICE = {
 
 # The ID of the asyncio task that made a call. The tasks that it starts afterwards inherit the value.
 _calling_task: ContextVar[int | None] = ContextVar("rota_calling_task", default=None)
-
-
-def running_task() -> asyncio.Task[Any] | None:
-    """Return the calling asyncio task, if there is one, without importing asyncio."""
-    try:
-        task: asyncio.Task[Any] | None = sys.modules["asyncio"].current_task()
-    except (KeyError, RuntimeError):
-        return None
-    return task
 
 
 class Calls:

@@ -1,0 +1,18 @@
+"""Asks asyncio about the caller. Importing asyncio is slow, and unless something else has, no event loop is running."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    import asyncio
+
+
+def running_task() -> asyncio.Task[Any] | None:
+    """Return the calling asyncio task, if there is one."""
+    try:
+        task: asyncio.Task[Any] | None = sys.modules["asyncio"].current_task()
+    except (KeyError, RuntimeError):
+        return None
+    return task
