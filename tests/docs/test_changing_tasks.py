@@ -36,7 +36,7 @@ class Site:
         self._django: dict[str, Any] = {}
 
     def use_django(self) -> None:
-        from contrib.project import project
+        from contrib.django.project import project
 
         site = self._stack.enter_context(project(self._url, store={"clock": self.clock}))
         self._django = {"app": site.app, "task": site.jobs.task}

@@ -18,7 +18,7 @@ from kombu import Connection, Exchange, Queue
 
 import rota
 import rota.contrib.celery
-from contrib.project import override_settings  # That module configures Django.
+from contrib.django.project import override_settings  # That module configures Django.
 from rota.contrib.django import application, framework
 from rota.tasks.workflows import errors
 from rota.testing import ManualClock

@@ -315,3 +315,29 @@ def test_child_processes_use_store_options_that_cannot_be_pickled(
     )
 
     assert run_python(tmp_path, "-c", "import shop; shop.main()") == "7 first\n"
+
+
+def test_qualified_names_hooks_and_defaults_apply_per_task() -> None:
+    app = rota.App("memory://", qualified_names=True, task_defaults={"queue": "slow", "expires": 60})
+    events: list[Any] = []
+
+    def send() -> None: ...
+
+    send.__module__ = "billing.tasks"
+    other = app.task(queue=None, expires=5)(send)
+
+    @app.microbatch(size=10)  # type: ignore[no-redef]
+    def send(numbers: list[int]) -> list[int]:
+        return [number * 2 for number in numbers]
+
+    batched: Any = send
+    batched.on_enqueue(lambda spec: events.append((spec.name, spec.queue, spec.expires)))
+    batched.on_success(lambda job, result: events.append(result))
+    other.on_dead(lambda job, error: events.append(error))
+
+    assert other.item().name == "billing.tasks.send"
+    assert (other.item().queue, other.item().expires, other.using(expires=9).item().expires) == ("slow", 5, 9)
+    with app.testing(eager=True):
+        other.enqueue()
+        batched.enqueue(2)
+    assert events == [(f"{__name__}.send", "slow", 60), 4]

@@ -19,7 +19,7 @@ from rota.contrib.celery.worker import keep_sent_tasks
 from rota.utils.timeouts import reply_timeout
 from support.wait import WAIT_TIMEOUT, until
 
-from ..project import database_settings
+from ..django.project import database_settings
 from .conftest import ClientError, Deploy, on
 
 

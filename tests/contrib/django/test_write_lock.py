@@ -26,13 +26,13 @@ Evaluate = Callable[..., Any]
 @pytest.fixture
 def evaluate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Evaluate:
     """A function that evaluates an expression in `import_site`, in a new process."""
-    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[1]), prepend=os.pathsep)
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]), prepend=os.pathsep)
 
     def evaluate(expression: str, *, setup: str = "", database: dict[str, Any] = SQLITE, **options: Any) -> Any:
         backend = {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": {"max_attempts": 1, **options}}
         settings = {"DATABASES": {"default": database}, "TASKS": {"default": backend}}
         (tmp_path / "settings.json").write_text(json.dumps(settings))
-        script = f"from contrib.import_site import *\n{setup}\nprint(json.dumps({expression}))"
+        script = f"from contrib.django.import_site import *\n{setup}\nprint(json.dumps({expression}))"
         return json.loads(run_python(tmp_path, "-c", script))
 
     return evaluate

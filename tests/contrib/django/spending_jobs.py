@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contrib.jobs import task
+from contrib.django.jobs import task
 from tasks import spending_app
 
 

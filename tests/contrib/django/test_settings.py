@@ -21,7 +21,7 @@ from support.wait import WAIT_TIMEOUT
 
 from .project import application, connections, database_settings, framework, override_settings, tasks
 
-TESTS = Path(__file__).resolve().parents[1]
+TESTS = Path(__file__).resolve().parents[2]
 SQLITE = {"ENGINE": "django.db.backends.sqlite3"}
 POOL = {"pool": True} if django.VERSION >= (5, 1) else {}
 POSTGRES = {"ENGINE": "django.db.backends.postgresql"}
@@ -180,7 +180,7 @@ DATABASES = {{"default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": "site
 if django.VERSION >= (5, 1):
     DATABASES["default"]["OPTIONS"] = {{"transaction_mode": "IMMEDIATE"}}
 TASKS = {{"default": {{"BACKEND": "rota.contrib.django.RotaBackend", "QUEUES": ["default", "mails"]}}}}
-TASKS["default"]["OPTIONS"] = {{"modules": ["contrib.jobs"]}}
+TASKS["default"]["OPTIONS"] = {{"modules": ["contrib.django.jobs"]}}
 """
 
 
@@ -251,7 +251,7 @@ def test_migrate_creates_the_tables(tmp_path: Path) -> None:
 
 
 TESTED = """
-from contrib import jobs
+from contrib.django import jobs
 from django.test import TestCase, TransactionTestCase
 from rota.contrib import django as tasks
 
@@ -294,7 +294,7 @@ def test_the_test_runner_can_drop_its_database(tmp_path: Path, postgres_url: str
 SHOP = """
 import django
 django.setup()
-from contrib import jobs
+from contrib.django import jobs
 import rota.contrib.django
 worker = rota.contrib.django.app
 """

@@ -63,7 +63,7 @@ class Project:
     def __init__(self, alias: str, clock: ManualClock) -> None:
         self.alias = alias
         self.clock = clock
-        self.jobs: Any = importlib.import_module("contrib.jobs")
+        self.jobs: Any = importlib.import_module("contrib.django.jobs")
         self.jobs.calls.clear()
         self.backend: Any = framework.task_backends["default"]
         # Each project gets its own app, as it would in its own process.

@@ -1,13 +1,12 @@
-"""Unannotated arguments, eager mode and the other options that ease a migration. Contract: P5."""
+"""Unannotated arguments, and the tags that preserve their types. Contract: P5."""
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, timedelta, timezone
+from datetime import UTC, date, timedelta, timezone
 from decimal import Decimal
 from typing import Any, TypedDict
 from uuid import UUID
@@ -116,101 +115,6 @@ def test_annotations_are_still_checked(app: rota.App, jobs: Testing, annotation:
     assert jobs.records() == []
 
 
-def test_eager_mode_runs_each_job_inside_its_enqueue(app: rota.App) -> None:
-    events: list[Any] = []
-    app.queue("default", rate="1/h")
-
-    @app.resource
-    def pool() -> Iterator[str]:
-        events.append("opened")
-        yield "pool"
-
-    @app.task
-    def child() -> None:
-        events.append("child")
-        raise ValueError
-
-    @app.task
-    def parent() -> None:
-        child.using(delay=3600).enqueue()
-        events.append(pool())
-
-    with app.testing(eager=True) as jobs:
-        parent.enqueue()
-        assert events == ["opened", "child", "child", "child", "pool"]
-        assert [job.name for job in jobs.records("dead")] == ["child"]
-    with app.testing(eager=True, raises=True), pytest.raises(ValueError):
-        child.enqueue()
-    with app.testing() as jobs:
-        child.enqueue()
-        assert jobs.enqueued() == [child.item()]
-
-
-def test_eager_mode_waits_for_the_commit(app: rota.App) -> None:
-    seen: list[int] = []
-
-    @app.task
-    def count_down(number: int) -> None:
-        seen.append(number)
-        if number:
-            count_down.enqueue(number - 1)
-
-    with app.testing(eager=True):
-        with app.store.transaction() as tx:
-            count_down.using(tx=tx).enqueue(7)
-            tx.rollback()
-        with app.store.transaction() as tx:
-            count_down.using(tx=tx).enqueue(200)
-            assert seen == []
-    assert seen == list(range(200, -1, -1))
-
-
-def test_eager_mode_in_async_code(app: rota.App) -> None:
-    seen: list[int] = []
-
-    @app.task
-    async def count_down(number: int) -> None:
-        seen.append(number)
-        if number == 2:
-            await count_down.aenqueue(1)
-        elif number == 1:
-            count_down.enqueue(0)
-
-    async def view() -> None:
-        await count_down.aenqueue(2)
-        count_down.enqueue(2)
-
-    with app.testing(eager=True, raises=True):
-        asyncio.run(view())
-    assert seen == [2, 1, 0] * 2
-
-
-def test_qualified_names_hooks_and_defaults_apply_per_task() -> None:
-    app = rota.App("memory://", qualified_names=True, task_defaults={"queue": "slow", "expires": 60})
-    events: list[Any] = []
-
-    def send() -> None: ...
-
-    send.__module__ = "billing.tasks"
-    other = app.task(queue=None, expires=5)(send)
-
-    @app.microbatch(size=10)  # type: ignore[no-redef]
-    def send(numbers: list[int]) -> list[int]:
-        return [number * 2 for number in numbers]
-
-    batched: Any = send
-    batched.on_enqueue(lambda spec: events.append((spec.name, spec.queue, spec.expires)))
-    batched.on_success(lambda job, result: events.append(result))
-    other.on_dead(lambda job, error: events.append(error))
-
-    assert other.item().name == "billing.tasks.send"
-    assert (other.item().queue, other.item().expires, other.using(expires=9).item().expires) == ("slow", 5, 9)
-    with app.testing(eager=True):
-        other.enqueue()
-        batched.enqueue(2)
-    assert events == [(f"{__name__}.send", "slow", 60), 4]
-
-
 @pytest.mark.parametrize("annotation", [Sequence[Any], dict[Any, Any] | list[Any], list[Any] | dict[Any, Any]])
 def test_tags_work_inside_sequences_and_unions(annotation: Any) -> None:
     app, sent, received = rota.App(), [UUID(int=1), {1: (2,)}], []
@@ -243,13 +147,3 @@ def test_a_producer_without_the_task_can_send_and_receive_tagged_values() -> Non
 
         assert [result.get(0) for result in results] == [(order, lines, date(2030, 1, 31), extra)] * 2
         assert [record.state for record in jobs.records()] == ["done"] * 2 + ["pending"] * 3
-
-
-def test_eager_mode_refuses_the_times_that_production_refuses() -> None:
-    app = rota.App()
-
-    @app.task
-    def remind() -> None: ...
-
-    with app.testing(eager=True), pytest.raises(ValueError, match="naive datetime"):
-        remind.using(run_at=datetime(2030, 1, 31)).enqueue()

@@ -23,7 +23,7 @@ def test_a_first_call_beyond_half_of_the_timeout_is_released_without_a_charge(
     site = make(timeout=FOREVER, store={"clock": None})
     site.store.set_limit("tokens", rate=RATE)
     site.app.queue("default", limits=["tokens"])
-    getattr(import_module("contrib.spending_jobs"), name).enqueue()
+    getattr(import_module("contrib.django.spending_jobs"), name).enqueue()
     worker = WorkerThread(site.app)
     try:
         assert wait_for_refusal_or_charge(site.store) == "refused"

@@ -26,7 +26,7 @@ def test_failures_are_final_by_default(site: Project, name: str) -> None:
     result.refresh()
     assert (result.status, result.attempts, result.worker_ids) == (FAILED, 1, [ANY])
     (error,) = result.errors
-    assert error.exception_class_path == "contrib.jobs.Refused"
+    assert error.exception_class_path == "contrib.django.jobs.Refused"
     assert error.exception_class is site.jobs.Refused
     assert error.traceback.startswith("Traceback (most recent call last):\n")
     assert error.traceback.endswith("Refused: no such order\n")
@@ -38,7 +38,7 @@ def test_failures_are_final_by_default(site: Project, name: str) -> None:
     queue = site.store.queue("default")
     (letter,) = queue.dead_letters()
     assert letter.id == int(result.id.partition("-")[0])
-    assert letter.last_error == f"contrib.jobs.Refused\n{error.traceback}"
+    assert letter.last_error == f"contrib.django.jobs.Refused\n{error.traceback}"
     assert "rota/contrib" not in error.traceback.replace("\\", "/")
     queue.redrive([letter.id])
     result.refresh()
@@ -89,7 +89,7 @@ def test_attempts_run_out(make: Callable[..., Project]) -> None:
     assert (result.status, result.attempts, len(result.errors)) == (FAILED, 4, 4)
     assert result.worker_ids == [ANY] * 4
     assert result.started_at == result.enqueued_at < result.last_attempted_at
-    assert {error.exception_class_path for error in result.errors} == {"contrib.jobs.Refused"}
+    assert {error.exception_class_path for error in result.errors} == {"contrib.django.jobs.Refused"}
 
 
 def test_a_crash_on_the_last_attempt_fails_the_task(site: Project) -> None:
@@ -166,7 +166,7 @@ def test_an_unknown_task_waits_for_a_newer_worker(site: Project, caplog: pytest.
     assert (result.status, result.attempts) == (SUCCESSFUL, 1)
 
 
-@pytest.mark.parametrize("name", ["os.system", "nosuchmodule.task", "x", "contrib.jobs.calls"])
+@pytest.mark.parametrize("name", ["os.system", "nosuchmodule.task", "x", "contrib.django.jobs.calls"])
 def test_only_tasks_are_run(site: Project, name: str) -> None:
     """A stored name cannot call arbitrary code."""
     site.store.queue("default").enqueue({"args": ["true"], "kwargs": {}}, name=name)

@@ -1,0 +1,23 @@
+"""The recipes in the guide to events."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from pathlib import Path
+
+import rota
+
+
+def test_even_the_first_event_can_have_headers(tmp_path: Path) -> None:
+    url, codec = f"sqlite:///{tmp_path}/events.db", rota.TypedCodec(timedelta)
+    with rota.open(url) as store:
+        store.transport("delays", codec=codec)
+        for days in (1, 2):
+            store.queue("delays", codec=codec).enqueue(timedelta(days), group="order-21", headers={"source": "shop"})
+
+    with rota.open(url) as store:
+        transport = store.transport("delays", codec=codec)
+        lease = transport.claim()
+
+        assert (lease.job.payload, lease.job.headers) == (timedelta(1), {"source": "shop"})
+        assert transport.claim() is None
