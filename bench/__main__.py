@@ -12,7 +12,7 @@ import click
 
 from bench import scaling, transport, workflows, workloads
 from bench.libraries import CELERY_BROKERS, CONCURRENT_LIBRARIES, FLEET_LIBRARIES, LIBRARIES, PRODUCER_LIBRARIES
-from bench.report import Results, draw_chart, render_markdown
+from bench.report import Results, current_commit, draw_chart, render_markdown
 from bench.servers import SERVERS, Server
 
 ROOT = Path(__file__).parent.parent
@@ -99,7 +99,7 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
     if update and not SAMPLES.exists():
         raise click.UsageError("there is no earlier run to update: run the whole suite first")
 
-    results = Results()
+    results = Results(commits=[current_commit()])
     with ExitStack() as stack:
         databases = dict.fromkeys(benchmark.database for benchmark in benchmarks)
         servers = {database: stack.enter_context(SERVERS[database]()) for database in databases}
