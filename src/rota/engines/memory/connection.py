@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import count
 from typing import ParamSpec, TypeVar, TypeVarTuple
 
+from rota.engines.base.blocking import is_on_event_loop
 from rota.engines.base.mutex import Mutex
 from rota.engines.memory.state import StoreState
 from rota.engines.memory.writes import WriteSet, unlock
@@ -81,7 +81,7 @@ class Connection:
             except EngineBusy as error:
                 deadline = deadline or monotonic() + BUSY_TIMEOUT
                 # The transaction may belong to another task on this event loop, so leave the wait to `call_async`.
-                if not error.job_locked or _is_on_event_loop() or monotonic() >= deadline:
+                if not error.job_locked or is_on_event_loop() or monotonic() >= deadline:
                     raise
             time.sleep(RETRY_INTERVAL)
 
@@ -116,11 +116,3 @@ async def call_async(operation: Callable[P, T], *args: P.args, **kwargs: P.kwarg
             if monotonic() >= deadline:
                 raise
         await asyncio.sleep(RETRY_INTERVAL)
-
-
-def _is_on_event_loop() -> bool:
-    try:
-        sys.modules["asyncio"].get_running_loop()
-    except (KeyError, RuntimeError):
-        return False
-    return True
