@@ -16,3 +16,12 @@ def running_task() -> asyncio.Task[Any] | None:
     except (KeyError, RuntimeError):
         return None
     return task
+
+
+def is_on_event_loop() -> bool:
+    """Return whether this thread is running an event loop."""
+    try:
+        sys.modules["asyncio"].get_running_loop()
+    except (KeyError, AttributeError, RuntimeError):  # Another thread may still be importing it.
+        return False
+    return True

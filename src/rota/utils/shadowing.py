@@ -31,7 +31,12 @@ def note_hidden_library(error: BaseException) -> None:
 
 
 def _suspects(error: BaseException | None) -> list[str]:
-    """Return the top-level modules that lacked something, or that failed while a library was importing them."""
+    """Return the top-level modules that an error and its causes point to.
+
+    A file that shadows a library fails in one of two ways. It may lack a name that its importer expects, and then the
+    error names the module. Or its own code may raise, and then the traceback shows that a library was importing it. An
+    error in a module that the application imported on purpose is the application's own, whatever the file is called.
+    """
     names: list[object] = []
     seen = set()
     while error is not None and id(error) not in seen:

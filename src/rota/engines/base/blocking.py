@@ -7,9 +7,8 @@ other threads, both sync and async. So the engine marks the error, and the sync 
 
 from __future__ import annotations
 
-import sys
-
 from rota.errors import EngineBusy
+from rota.utils.event_loops import is_on_event_loop
 
 
 def mark_blocking_wait(error: Exception) -> None:
@@ -25,12 +24,3 @@ def explain_blocked_loop(error: EngineBusy) -> None:
             f"{error}. This sync call blocked the event loop while it waited, so if a coroutine holds the lock, it "
             "could not commit: use aenqueue or an async store (store.as_async()), or move the sync code to a thread",
         )
-
-
-def is_on_event_loop() -> bool:
-    """Return whether this thread is running an event loop, without importing asyncio."""
-    try:
-        sys.modules["asyncio"].get_running_loop()
-    except (KeyError, AttributeError, RuntimeError):  # Another thread may still be importing it.
-        return False
-    return True

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from itertools import count
 from typing import ParamSpec, TypeVar, TypeVarTuple
 
-from rota.engines.base.blocking import is_on_event_loop
 from rota.engines.base.mutex import Mutex
 from rota.engines.memory.state import StoreState
 from rota.engines.memory.writes import WriteSet, unlock
 from rota.errors import EngineBusy, StoreClosed
 from rota.utils import forks
 from rota.utils.clock import monotonic
+from rota.utils.event_loops import is_on_event_loop
 from rota.utils.notifier import ChannelQueue, Notifier
 
 P = ParamSpec("P")
