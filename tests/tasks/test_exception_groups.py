@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from typing import Any, NamedTuple
@@ -118,14 +119,30 @@ def test_a_last_attempt_pauses_the_queue_as_it_does_with_one_error() -> None:
     assert run_once(first, max_attempts=1) == End("dead", 1, pause=("queue", 60))
 
 
+class RateLimited(rota.Retry):
+    def __init__(self, delay: Any, pause: Any = None) -> None:
+        self.delay, self.pause = delay, pause
+
+
+class ImportErrors(ExceptionGroup):
+    pass
+
+
 def test_a_subclass_may_have_a_timedelta_as_its_delay() -> None:
-    class RateLimited(rota.Retry):
-        def __init__(self, minutes: int) -> None:
-            self.delay, self.pause = timedelta(minutes=minutes), "queue"
+    first, last = (RateLimited(timedelta(minutes=minutes), "queue") for minutes in (1, 2))
 
-    error = group(RateLimited(1), rota.Retry(delay=90, pause="queue"), RateLimited(2))
+    assert run_once(group(first, rota.Retry(delay=90, pause="queue"), last)) == End("pending", 1, 120, ("queue", 120))
 
-    assert run_once(error) == End("pending", 1, 120, ("queue", 120))
+
+@pytest.mark.parametrize("place", ["task", "parallel step"])
+@pytest.mark.parametrize("delay", ["120", math.nan])
+def test_a_subclass_with_an_invalid_delay_is_retried(delay: Any, place: str) -> None:
+    for error in (
+        RateLimited(delay),
+        group(OSError(), RateLimited(delay)),
+        group(OSError(), ImportErrors("", [RateLimited(delay), OSError()])),
+    ):
+        assert run_once(error, place=place, retry_on=(OSError, ImportErrors)) == End("pending", 1, BACKOFF), repr(error)
 
 
 def test_the_retry_function_runs_once_for_the_first_member_without_a_delay() -> None:
@@ -146,10 +163,6 @@ def test_the_retry_function_gets_the_error_behind_a_retry() -> None:
     run_once(group(retry, OSError()), backoff=lambda attempt, error: asked.append(error))
 
     assert asked == [retry.__cause__]
-
-
-class ImportErrors(ExceptionGroup):
-    pass
 
 
 @pytest.mark.parametrize(
