@@ -57,6 +57,7 @@ def test_other_commands(run_here: Callable[..., Result], command: str) -> None:
         "migrate shop.db",
         "pause mail video",
         "pause mail email",
+        "pause mail click",
         "batches lst",
         "web postgresql://shop:secret@host/shop",
     ],

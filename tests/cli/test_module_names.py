@@ -28,7 +28,7 @@ def write(shell: Shell, name: str, source: str = APP) -> Path:
         ("email.py", "ROTA_APP={}:app rota worker", ExitCode.FAILED),
         ("email/__init__.py", "rota worker --app {}", ExitCode.FAILED),
         ("asyncio.py", "rota worker {}", ExitCode.FAILED),
-        ("rota.py", "rota worker {}", ExitCode.FAILED),
+        ("rota.py", "rota worker {}", ExitCode.USAGE),
         ("signal.py", "rota worker {}", ExitCode.USAGE),
         ("signal.py", "python -m rota worker {}", ExitCode.FAILED),
         ("random.py", "python -m rota worker {}", ExitCode.FAILED),
@@ -72,7 +72,11 @@ def test_reload(shell: Shell, name: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("file", "target", "culprit"),
-    [("signal.py", "signal:app", "signal.py"), ("signal/tasks.py", "signal.tasks", "signal/")],
+    [
+        ("signal.py", "signal:app", "signal.py"),
+        ("signal/tasks.py", "signal.tasks", "signal/"),
+        ("rota/tasks.py", "rota.tasks", "rota/"),
+    ],
 )
 def test_other_commands(shell: Shell, file: str, target: str, culprit: str) -> None:
     write(shell, file)
@@ -99,6 +103,7 @@ def test_harmless_names_still_work(shell: Shell) -> None:
         ("import missing", "No module named 'missing'"),
         ("import signal; signal.SIGTYPO", "no attribute 'SIGTYPO'"),
         ("import rota; rota.App().taks", "no attribute 'taks'"),
+        ("type('Proxy', (), {'__class__': property(lambda self: 1 / 0)})().typo", "no attribute 'typo'"),
         ("", "has no rota.App"),
     ],
 )

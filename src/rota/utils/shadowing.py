@@ -23,10 +23,10 @@ def explain_hidden_file(module: str) -> str | None:
 
 
 def note_hidden_library(error: BaseException) -> None:
-    """Add advice to an error if it comes from importing a file in the working directory in place of a library."""
+    """Add advice to an error if it may come from importing a file in the working directory in place of a library."""
     for name in _suspects(error):
         if _is_library(name) and not _is_loaded_from_elsewhere(name) and find_source(name) and os.getcwd() in sys.path:
-            error.add_note(_advice(name))
+            error.add_note(f"This may be because {_advice(name)}")
             return
 
 
@@ -34,8 +34,8 @@ def _suspects(error: BaseException | None) -> list[str]:
     """Return the top-level modules that an error and its causes point to.
 
     A file that shadows a library fails in one of two ways. It may lack a name that its importer expects, and then the
-    error names the module. Or its own code may raise, and then the traceback shows that a library was importing it. An
-    error in a module that the application imported on purpose is the application's own, whatever the file is called.
+    error names the module. Or its own code may raise, and then the traceback shows that a library was importing it. If
+    the application was importing it instead, the error is the application's own, whatever the file is called.
     """
     names: list[object] = []
     seen = set()
@@ -43,8 +43,8 @@ def _suspects(error: BaseException | None) -> list[str]:
         seen.add(id(error))
         if isinstance(error, ImportError):
             names.append(error.name)
-        elif isinstance(error, AttributeError) and isinstance(error.obj, type(sys)):
-            names.append(error.obj.__name__)
+        elif isinstance(error, AttributeError) and type(error.obj) is type(sys):  # `isinstance` evaluates proxies.
+            names.append(getattr(error.obj, "__name__", None))
         traceback, is_library_importing = error.__traceback__, False
         while traceback is not None:
             frame, traceback = traceback.tb_frame, traceback.tb_next
