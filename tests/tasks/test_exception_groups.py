@@ -10,6 +10,7 @@ import itertools
 import math
 from collections.abc import Callable, Sequence
 from datetime import timedelta
+from functools import partial
 from typing import Any, NamedTuple
 
 import pytest
@@ -18,6 +19,7 @@ import rota
 from support.workers import logged
 
 BACKOFF = 100
+DAY = 86_400
 
 
 class End(NamedTuple):
@@ -32,7 +34,7 @@ class End(NamedTuple):
 def run_once(error: Exception, *, place: str = "task", **options: Any) -> End:
     app = rota.App()
 
-    def fail() -> None:
+    def fail(error: Exception = error) -> None:
         raise error
 
     @app.task(**{"backoff": lambda attempt, error: BACKOFF} | options)
@@ -44,6 +46,9 @@ def run_once(error: Exception, *, place: str = "task", **options: Any) -> End:
                 rota.current_job().step("collect", fail)
             case "parallel step":
                 rota.current_job().parallel({"collect": fail})
+            case "a step for each member":
+                steps = {f"step {number}": partial(fail, member) for number, member in enumerate(error.exceptions)}
+                rota.current_job().parallel(steps, limit=1)
 
     with app.testing() as jobs:
         result = collect.using(group="ada").enqueue()
@@ -110,6 +115,33 @@ def test_a_pause_without_a_delay_lasts_for_the_backoff_rather_than_a_siblings_de
 
     assert end.delay == 5000
     assert 500 <= end.pause[1] <= 1000
+
+
+@pytest.mark.parametrize("place", ["task", "step", "parallel step", "a step for each member"])
+@pytest.mark.parametrize("scope", ["queue", "group"])
+class TestPauseWithoutADelay:
+    """Contract: K19, F1."""
+
+    @pytest.mark.parametrize(("delay", "shortest", "longest"), [(DAY, 2.5, 5), (1, 1, 1)])
+    def test_after_a_sibling_it_lasts_for_the_default_backoff_but_not_beyond_the_retry(
+        self, place: str, scope: str, delay: float, shortest: float, longest: float
+    ) -> None:
+        end = run_once(group(ValueError(), rota.Retry(pause=scope)), place=place, backoff=lambda attempt, error: delay)
+
+        assert (end.delay, end.pause[0]) == (delay, scope)
+        assert shortest <= end.pause[1] <= longest
+
+    def test_as_the_first_member_it_follows_the_retry_function(self, place: str, scope: str) -> None:
+        end = run_once(group(rota.Retry(pause=scope), ValueError()), place=place)
+
+        assert end == End("pending", 1, BACKOFF, (scope, BACKOFF))
+
+    def test_with_a_numeric_backoff_it_ends_at_the_retry(self, place: str, scope: str) -> None:
+        """If the pause drew its own jitter, it would end early in half of the runs."""
+        for _ in range(20):
+            end = run_once(group(ValueError(), rota.Retry(pause=scope)), place=place, backoff=1000)
+
+            assert end.pause == (scope, end.delay)
 
 
 def test_a_last_attempt_pauses_the_queue_as_it_does_with_one_error() -> None:

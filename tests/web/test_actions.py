@@ -153,6 +153,20 @@ def test_action_matches_its_command(tmp_path: Path, action: str, query: str) -> 
         assert snapshot(cli_store) == snapshot(web_store) != before
 
 
+@pytest.mark.parametrize(("overlap", "unique_key"), [("skip", None), ("allow", "sync")])
+def test_a_skipped_run_of_a_schedule_says_so(
+    client: Client, store: rota.Store, overlap: str, unique_key: str | None
+) -> None:
+    store.schedules.put("sync", 3600, rota.JobSpec(1, queue="mails", unique_key=unique_key), overlap=overlap)
+
+    first, second = (client.perform("schedule", name="sync", operation="run") for _ in range(2))
+
+    (job,) = store.queue("mails").jobs()
+    assert f"Enqueued job {job.id}." in first
+    assert f"Nothing was enqueued: job {job.id} is unfinished" in second
+    assert "Nothing was changed" in client.perform("schedule", name="deleted", operation="run")
+
+
 def test_an_error_group_can_be_retried_now(client: Client, store: rota.Store) -> None:
     queue = store.queue("mails")
     for error in ("no connection", "no connection", "no recipient"):

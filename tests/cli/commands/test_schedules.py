@@ -51,6 +51,26 @@ def test_run_pause_resume_and_delete(cli: Cli, store: rota.Store, schedules: rot
     assert schedules.get("digest") is None
 
 
+@pytest.mark.parametrize(("overlap", "unique_key"), [("skip", None), ("allow", "sync")])
+def test_a_skipped_run_names_the_job_to_hurry(
+    cli: Cli, store: rota.Store, overlap: str, unique_key: str | None
+) -> None:
+    queue = store.queue("mail")
+    store.schedules.put("sync", 3600, rota.JobSpec("x", queue="mail", unique_key=unique_key), overlap=overlap)
+    first = cli("schedules", "run", "sync")
+    job = queue.claim_one()
+    assert first == (ExitCode.OK, f"Enqueued job {job.id}.\n", "")
+    job.retry("timed out", delay=86_400)
+
+    warning = f"Warning: job {job.id} is unfinished, or still holds the unique key.\n"
+    assert cli("schedules", "run", "sync") == (ExitCode.OK, "Nothing was enqueued.\n", warning)
+    assert cli("schedules", "run", "sync", "--json") == (ExitCode.OK, f"{job.id}\n", warning)
+    assert len(store.audit_log()) == 1
+
+    cli.ok("run-now", str(job.id))
+    assert [claimed.id for claimed in queue.claim_batch(n=10)] == [job.id]
+
+
 def test_invalid_arguments(cli: Cli, schedules: rota.types.Schedules) -> None:
     for args in (("schedules", "pause", "digets"), ("schedules", "list", "digets")):
         result = cli(*args)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -405,9 +407,94 @@ def test_overlap_skip_waits_for_the_previous_job(store: Any, queue: Any, clock: 
     assert fire_times_of(queue) == ["1970-01-01T00:20:40Z"]
 
 
+@pytest.mark.parametrize("ending", ["done", "kept", "dead", "cancelled"])
+def test_run_now_skips_until_the_previous_job_has_finished(store: Any, queue: Any, ending: str) -> None:
+    """Contract: S6."""
+    schedules = store.schedules
+    schedules.put("sync", 60, JobSpec("x", queue="mail", keep_done=DAY if ending == "kept" else 0), overlap="skip")
+    first = schedules.run_now("sync")
+    assert schedules.run_now("sync") == first
+    job = queue.claim_one()
+    assert schedules.run_now("sync") == first
+    assert job.retry("timed out", delay=DAY)
+    assert schedules.run_now("sync") == first
+
+    assert queue.run_now(first)
+    (job,) = queue.claim_batch("worker", 10)
+    match ending:
+        case "done" | "kept":
+            assert job.ack()
+        case "dead":
+            assert job.fail("gave up")
+        case "cancelled":
+            assert queue.cancel(first)
+
+    assert schedules.run_now("sync") == queue.claim_one().id != first
+
+
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+def test_manual_and_regular_runs_follow_one_overlap_rule(
+    store: Any, queue: Any, clock: ManualClock, tick: Tick, overlap: str
+) -> None:
+    """Random operations, checked against a count of the unfinished jobs. Contract: S6."""
+    store.schedules.put("sync", 60, JobSpec("x", queue="mail", max_attempts=100), overlap=overlap)
+    unfinished, running = 0, []
+    for step in random.Random(0).choices(["run", "fire", "claim", "retry", "ack", "purge"], k=60):
+        match step:
+            case "run":
+                assert store.schedules.run_now("sync") == max(job.id for job in queue.jobs())
+            case "fire":
+                clock.advance(60)
+                tick()
+            case "claim":
+                running += queue.claim_batch("worker", 1, visibility=DAY)
+            case "retry" if running:
+                assert running.pop().retry("timed out", delay=90)
+            case "ack" if running:
+                assert running.pop().ack()
+                unfinished -= 1
+            case "purge":
+                queue.purge("pending")
+                unfinished = len(running)
+        if step in ("run", "fire") and (overlap == "allow" or not unfinished):
+            unfinished += 1
+        assert len(queue.jobs()) == unfinished
+
+
+def test_concurrent_manual_runs_enqueue_one_job(store: Any, queue: Any, in_thread: Any) -> None:
+    """Contract: S6."""
+    store.schedules.put("sync", 60, MAIL, overlap="skip")
+    start = threading.Barrier(4, timeout=TIMEOUT)
+
+    def run() -> int:
+        start.wait()
+        return store.schedules.run_now("sync")
+
+    for _ in range(10):
+        calls = [in_thread(run) for _ in range(start.parties)]
+        ids = {call.result(TIMEOUT) for call in calls}
+        (job,) = queue.claim_batch("worker", 10)
+        assert ids == {job.id}
+        assert job.ack()
+
+
+def test_unfinished_job_holds_back_no_other_change_to_its_schedule(store: Any) -> None:
+    """Contract: S4, S6."""
+    schedules = store.schedules
+    schedules.put("sync", 60, MAIL, overlap="skip")
+    schedules.run_now("sync")
+
+    schedules.put("sync", 90, MAIL, overlap="skip")
+    schedules.pause("sync")
+    assert (schedules.get("sync").when, schedules.get("sync").paused) == (90, True)
+    schedules.delete("sync")
+    assert schedules.list() == []
+
+
+@pytest.mark.parametrize("is_manual", [False, True])
 @pytest.mark.parametrize(("lease", "is_skipped"), [(None, False), (59.999999, False), (60, True), (60.000001, True)])
 def test_overlap_skip_counts_an_expired_job_while_its_lease_is_valid(
-    store: Any, queue: Any, clock: ManualClock, tick: Tick, lease: float | None, is_skipped: bool
+    store: Any, queue: Any, clock: ManualClock, tick: Tick, lease: float | None, is_skipped: bool, is_manual: bool
 ) -> None:
     """Contract: S6."""
     store.schedules.put("sync", 60, JobSpec("digest", queue="mail", expires=50), overlap="skip")
@@ -417,7 +504,10 @@ def test_overlap_skip_counts_an_expired_job_while_its_lease_is_valid(
     clock.set(1120)
     assert queue.claim_one() is None  # The engine may set the expired job aside.
 
-    tick()
+    if is_manual:
+        store.schedules.run_now("sync")
+    else:
+        tick()
 
     assert claimed(queue) == ([] if is_skipped else ["digest"])
 
@@ -480,6 +570,15 @@ def test_schedule_changes_are_transactional(store: Any, queue: Any, clock: Manua
         assert not store.schedules.delete("bill", tx=tx)
         store.schedules.put("bill", 90, MAIL, tx=tx)
     assert store.schedules.get("bill").when == 90
+
+
+def test_run_now_skips_in_a_transaction(store: Any, queue: Any) -> None:
+    """Contract: S6, X1."""
+    store.schedules.put("sync", 60, MAIL, overlap="skip")
+    first = store.schedules.run_now("sync")
+    with store.transaction() as tx:
+        assert store.schedules.run_now("sync", tx=tx) == first
+    assert claimed(queue) == ["digest"]
 
 
 def test_savepoint_rollback_restores_schedules(store: Any) -> None:

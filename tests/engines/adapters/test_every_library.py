@@ -92,6 +92,17 @@ def test_schedules_join_the_transaction(store: Any, application: Application) ->
     assert schedules.get("bill-ada").last_job == job == store.queue("bills").jobs()[0].id
 
 
+def test_manual_run_sees_the_uncommitted_job_that_it_would_overlap(store: Any, application: Application) -> None:
+    """Contract: S6, X4."""
+    store.schedules.put("bill", 60, rota.JobSpec("ada", queue="bills"), overlap="skip")
+
+    application.begin()
+    first, second = (store.schedules.run_now("bill", tx=application.tx) for _ in range(2))
+    application.commit()
+
+    assert [job.id for job in store.queue("bills").jobs()] == [first] == [second]
+
+
 def test_lost_lease_raises(queue: Any, application: Application) -> None:
     """Contract: X3."""
     queue.enqueue("job")
