@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 import rota
+from support.cli import Shell
 from support.scripts import run_python, write_files
 from support.wait import WAIT_TIMEOUT, until
 
@@ -139,3 +141,18 @@ with suppress(framework.TaskResultDoesNotExist):
 def test_tasks_are_discovered_on_first_use(tmp_path: Path, first_use: str, expected: list[str]) -> None:
     write_files(tmp_path, LAZY_PROJECT)
     assert run_python(tmp_path, "main.py", first_use).split() == ["started", "tasks", "emails", *expected]
+
+
+def test_rota_enqueue_warns_of_an_unknown_task_despite_djangos_handlers(tmp_path: Path) -> None:
+    files = {
+        "settings.py": SETTINGS + 'TASKS = {"default": {"BACKEND": "rota.contrib.django.RotaBackend"}}',
+        "shop/tasks.py": "from rota.contrib.django import get_app\napp = get_app()",
+    }
+    write_files(tmp_path, files)
+    with closing(Shell(tmp_path)) as shell:
+        shell.open().close()
+        shell.env["DJANGO_SETTINGS_MODULE"] = "settings"
+        result = shell.run("enqueue", "default", "{}", "--name", "chrage", "--app", "shop.tasks")
+
+    assert result.code == 0
+    assert "found no @app.task 'chrage'" in result.err
