@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from conformance import summary
-from support import conda_forge, machine
+from support import conda_forge, deprecations, machine
 from support.journal import Journal
 
 if TYPE_CHECKING:
@@ -57,6 +57,7 @@ def pytest_configure(config: pytest.Config) -> None:
         conda_forge.failures |= config.workerinput["failed_downloads"]
         return
     Journal.register(config)
+    deprecations.hide_in_subprocesses(config)
     compileall.compile_dir(Path(__file__).parents[1] / "src", quiet=2)
     if config.args_source is pytest.Config.ArgsSource.ARGS or config.getoption("keyword"):
         return  # A selection of tests may need no server.

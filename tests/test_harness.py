@@ -1,4 +1,4 @@
-"""The test run copes with missing and hung servers, and explains what it did not run."""
+"""The test run copes with missing and hung servers and with deprecations, and explains what it did not run."""
 
 from __future__ import annotations
 
@@ -24,6 +24,18 @@ from support import conda_forge, valkey
 
 valkey.OLDEST_VERSION = 1000
 conda_forge.failures["valkey-server-9"] = "no network"
+"""
+# Makes a dependency warn in a call that Rota makes, in every Python process.
+WITH_WARNINGS = """
+import warnings
+import pydantic
+
+def warn_and_init(*args, init=pydantic.TypeAdapter.__init__, **kwargs):
+    for category in [{categories}]:
+        warnings.warn("planted", category)
+    init(*args, **kwargs)
+
+pydantic.TypeAdapter.__init__ = warn_and_init
 """
 
 
@@ -59,6 +71,26 @@ def test_a_selection_of_long_tests_says_to_add_the_option(processes: str) -> Non
 
     assert "add --long" in run_pytest(*selection, "-n", processes).stdout
     assert "test_skip_counts" in run_pytest(*selection, "--long", "--collect-only").stdout
+
+
+@pytest.mark.parametrize(
+    ("categories", "options", "summary"),
+    [
+        ("DeprecationWarning, PendingDeprecationWarning, FutureWarning", "", "2 passed"),
+        ("DeprecationWarning", "-W error", "2 failed"),
+        ("ResourceWarning", "", "2 failed"),
+    ],
+)
+def test_a_deprecation_is_only_shown_except_in_ci(tmp_path: Path, categories: str, options: str, summary: str) -> None:
+    (tmp_path / "sitecustomize.py").write_text(WITH_WARNINGS.format(categories=categories))
+    in_process = "tasks/test_enqueue.py::test_a_shared_library_uses_the_running_apps_store"
+    in_subprocesses = "docs/test_pages.py::test_examples[README.md]"
+
+    run = run_pytest(in_process, in_subprocesses, PYTHONPATH=str(tmp_path), PYTEST_ADDOPTS=options, PYTHONWARNINGS="")
+
+    assert summary in run.stdout
+    assert "planted" in run.stdout
+    assert in_subprocesses in run.stdout  # Among the warnings or the failures.
 
 
 def test_a_server_that_hangs_at_shutdown_is_killed() -> None:

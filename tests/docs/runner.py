@@ -20,11 +20,13 @@ import subprocess
 import sys
 import time
 import types
+import warnings
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, NamedTuple
 
 PAGE_TIMEOUT_SECONDS = 240
+WARNING_PREFIX = "Python warning: "
 
 _FENCE = re.compile(r"^```(?P<kind>[^\n`]*)\n(?P<text>.*?)^```$", re.DOTALL | re.MULTILINE)
 _FILE = re.compile(r"# (?P<name>[\w./-]+\.py)\n")
@@ -155,7 +157,15 @@ def matches(expected: str, printed: str) -> bool:
     return re.fullmatch(".*?".join(re.escape(part) for part in expected.split("...")), printed, re.DOTALL) is not None
 
 
+def format_warning(
+    message: Warning | str, category: type[Warning], filename: str, lineno: int, line: object = None
+) -> str:
+    """Put a warning on one marked line, so that the test can tell it from anything else on stderr."""
+    return f"{WARNING_PREFIX}{filename}:{lineno}: {category.__name__}: {' '.join(str(message).split())}\n"
+
+
 if __name__ == "__main__":
+    warnings.formatwarning = format_warning
     try:
         print(f"{run_page(Path(sys.argv[1]))} examples")
     except ExampleError as error:

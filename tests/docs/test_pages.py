@@ -6,16 +6,18 @@ import os
 import re
 import subprocess
 import sys
+import warnings
 from operator import attrgetter
 from pathlib import Path
 
 import pytest
-from runner import read_blocks
+from runner import WARNING_PREFIX, read_blocks
 
 import rota
 from conformance import suite
 from rota.engines import memory
 from rota.model import rules
+from support import deprecations
 from support.scripts import shell_environment
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -61,7 +63,7 @@ def test_examples(page: Path, tmp_path: Path, request: pytest.FixtureRequest) ->
             environment[text.partition("=")[0]] = request.getfixturevalue(fixture)
 
     process = subprocess.run(
-        [sys.executable, "-W", "error", str(Path(__file__).with_name("runner.py")), str(page)],
+        [sys.executable, *deprecations.python_options(request.config), Path(__file__).with_name("runner.py"), page],
         cwd=tmp_path,
         env=environment,
         capture_output=True,
@@ -72,7 +74,10 @@ def test_examples(page: Path, tmp_path: Path, request: pytest.FixtureRequest) ->
 
     assert process.returncode == 0, process.stderr + process.stdout
     assert re.fullmatch(r"[1-9]\d* examples\n", process.stdout)
-    assert process.stderr == ""
+    for line in process.stderr.splitlines():
+        assert line.startswith(WARNING_PREFIX), process.stderr
+        # Any other kind of warning would have been raised. Repeat this one for pytest's summary.
+        warnings.warn(line.removeprefix(WARNING_PREFIX), DeprecationWarning, stacklevel=1)
 
 
 def test_code_blocks_have_a_known_language() -> None:

@@ -402,7 +402,7 @@ def test_awaiting_a_sync_call_only_warns(app: rota.App, jobs: Any, send: Any) ->
     async def main() -> None:
         with pytest.warns(RuntimeWarning, match=r"use task\.aenqueue") as warned:
             assert (await send.enqueue(1)).new
-        assert warned[0].filename == __file__
+        assert warned.pop(RuntimeWarning).filename == __file__
         with pytest.warns(RuntimeWarning, match=r"app\.aenqueue_many"):
             assert len(await app.enqueue_many([send.item(2), send.item(3)])) == 2  # type: ignore[misc]
         with pytest.warns(RuntimeWarning, match=r"use app\.astart_batch"):

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import rota
+from support.scripts import shell_environment
 
 TESTS = """
 import pytest
@@ -34,7 +35,8 @@ def test_a_missing_url_does_not_select_the_real_store(request, rota_url):
 
 
 def run(*arguments: str, folder: Path) -> None:
-    ended = subprocess.run([sys.executable, *arguments], cwd=folder, capture_output=True, text=True, check=False)
+    command = [sys.executable, *arguments]
+    ended = subprocess.run(command, cwd=folder, env=shell_environment(), capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stdout + ended.stderr
 
 

@@ -150,7 +150,6 @@ def test_codec_outage_is_retried(url: str, clock: ManualClock, age: int) -> None
         assert (errors, result.get(wait=0)) == ([], "read")
 
 
-@pytest.mark.filterwarnings("error")
 @MEMORY
 @pytest.mark.parametrize("what", results.MESSAGES)
 class TestUnfinishedWork:
