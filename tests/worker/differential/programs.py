@@ -22,7 +22,7 @@ from unittest.mock import patch
 import rota
 from rota.engines.sqlite.queue import SqliteQueue
 from rota.model.rows import Charge
-from rota.worker.runtime import event_loop
+from rota.utils.event_loops import is_on_event_loop
 from worker.differential import factors, faults
 
 SCENARIO = json.loads(Path("scenario.json").read_text())
@@ -202,7 +202,7 @@ def watch() -> Iterator[None]:
 
 
 def sync_middleware() -> Iterator[None]:
-    note("blocks the loop", event_loop.is_running() and "batch" in current_key())
+    note("blocks the loop", is_on_event_loop() and "batch" in current_key())
     with watch():
         yield
 
