@@ -81,7 +81,9 @@ def test_a_failed_teardown_fails_its_test() -> None:
 
 
 @pytest.mark.long
-def test_skip_counts_as_a_failure(tmp_path: Path) -> None:
+def test_skip_counts_as_a_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # This run is outside the project, so pytest warns that our marks are unknown. CI's `-W error` must not reach it.
+    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
     (tmp_path / "test_skipping.py").write_text(
         "import pytest\nfrom conformance.suite import test_groups_are_served_round_robin\n"
         "@pytest.fixture(params=['skip', 'xfail'])\n"

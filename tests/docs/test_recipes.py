@@ -153,8 +153,10 @@ def test_a_consumer_survives_a_failing_handler_restarts_and_sigterm(
     send(*items)
     with store, running(["-c", RUN_WITH_HANDLER], tmp_path, ROTA_URL=url) as consumer:
         until(lambda: len(queue.jobs("retrying")) == 3)
-        errors = {job.last_error.splitlines()[0] for job in queue.jobs() if job.last_error}
-        assert errors == {"ConnectionError: the warehouse is restarting"}
+        (error,) = {job.last_error for job in queue.jobs() if job.last_error}
+        assert error.splitlines()[-1] == "ConnectionError: the warehouse is restarting"
+        if page == "queues":
+            assert ", in handle\n" in error  # That guide keeps the traceback.
         broken.unlink()
 
         start_blocked(["a", 10])
