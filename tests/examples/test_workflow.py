@@ -86,4 +86,4 @@ def test_a_trip_is_undone_after_a_crash_in_the_last_attempt_of_its_charge() -> N
         jobs.clock.advance(3600)
         trips.app.drain(raises=False)
 
-    assert undone == ["hotel-1", "flight-1", f"trips-{result.id}-charge"]
+    assert undone == ["hotel-1", "flight-1", f"trips-{result.id}-charge-1"]

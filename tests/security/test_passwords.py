@@ -99,3 +99,11 @@ def test_an_outage_reveals_no_password(kind: str) -> None:
                 with pytest.raises(rota.RotaError) as caught:
                     store.queue("mail").enqueue("job")
                 assert MARKER not in report(caught.value)
+
+
+@pytest.mark.parametrize("opener", [rota.open, rota.App])
+def test_a_dict_of_settings_is_rejected_without_printing_its_password(opener: Callable[[Any], object]) -> None:
+    with pytest.raises(TypeError, match="got dict") as caught:
+        opener({"HOST": "db", "PASSWORD": MARKER})
+
+    assert MARKER not in str(caught.value)

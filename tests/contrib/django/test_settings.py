@@ -142,6 +142,14 @@ def test_unknown_database_alias() -> None:
         assert "'nowhere'" in messages[0].msg
 
 
+def test_a_url_in_place_of_a_database_alias_is_reported_without_its_password() -> None:
+    with setting(database="postgresql://shop:hunter2@db/shop"):
+        messages = framework.task_backends["default"].check()
+
+    assert "DATABASES has no 'postgresql://shop:***@db/shop'" in messages[0].msg
+    assert "hunter2" not in repr(messages)
+
+
 @pytest.mark.parametrize(
     ("options", "message_part"),
     [

@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 from pathlib import Path
 
+import pytest
+
 import rota
 
 
@@ -21,3 +23,21 @@ def test_even_the_first_event_can_have_headers(tmp_path: Path) -> None:
 
         assert (lease.job.payload, lease.job.headers) == (timedelta(1), {"source": "shop"})
         assert transport.claim() is None
+
+
+def test_tasks_recover_in_a_new_queue_after_a_transport_has_taken_theirs(url: str) -> None:
+    def ping() -> None: ...
+
+    with rota.open(url) as store:
+        old, new = rota.App(store), rota.App(store)
+        task = old.task(ping)
+        task.enqueue()
+        assert old.drain() == 1
+        store.transport("default").claim()
+        with pytest.raises(ValueError, match="is a transport"):
+            task.enqueue()
+
+        new.queue("default")
+        new.task(queue="tasks")(ping).enqueue()
+
+        assert new.drain() == 1

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 
 from .helpers import DAY, HOUR, Load, run_to_the_end
@@ -37,3 +39,19 @@ def test_a_long_retry_after_delays_a_webhook_by_up_to_a_day(load: Load, receiver
         hooks.app.drain(raises=False)
 
         assert result.record().run_at - jobs.clock.now() == delay
+
+
+def test_webhooks_that_one_job_sends_have_different_keys(load: Load) -> None:
+    hooks = load("guides/webhooks.md", "# hooks.py")
+    hooks.opener = mock.Mock()
+
+    @hooks.app.task
+    def send_all() -> None:
+        for order in range(10):
+            hooks.send_webhook("https://example.org", order, "tea")
+
+    with hooks.app.testing():
+        send_all.enqueue()
+        hooks.app.drain()
+
+    assert len({call.args[0].get_header("Idempotency-key") for call in hooks.opener.open.call_args_list}) == 10

@@ -1,0 +1,68 @@
+"""An ack in a Django task that another one calls. Contract: K20."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import pytest
+
+from .project import Project
+
+TASKS = """
+import rota
+from contrib.django.jobs import task
+
+acks = []
+
+@task
+def serve():
+    acks.append(rota.current_job().ack())
+
+@task
+async def aserve():
+    acks.append(await rota.current_job().aack())
+
+@task
+def serve_all():
+    for _ in range(3):
+        serve.call()
+
+@task
+async def aserve_all():
+    for _ in range(3):
+        await aserve.acall()
+"""
+
+
+@pytest.fixture
+def billing(site: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
+    """The tasks, under a new file name for each test, because Rota warns only once per call site."""
+    module = ModuleType("billing")
+    monkeypatch.setitem(sys.modules, "billing", module)
+    exec(compile(TASKS, tmp_path / "billing.py", "exec"), vars(module))
+    return module
+
+
+@pytest.mark.parametrize("name", ["serve_all", "aserve_all"])
+def test_a_called_tasks_ack_is_warned_of(
+    site: Project, billing: Any, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    getattr(billing, name).enqueue()
+    site.drain()
+
+    assert billing.acks == [True, False, False]
+    assert caplog.text.count(f"finishes the whole 'billing.{name}' job") == 1
+
+
+@pytest.mark.parametrize("name", ["serve", "aserve"])
+def test_an_enqueued_task_is_not_warned(
+    site: Project, billing: Any, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    getattr(billing, name).enqueue()
+    site.drain()
+
+    assert billing.acks == [True]
+    assert "finishes the whole" not in caplog.text

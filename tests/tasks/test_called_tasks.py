@@ -1,0 +1,291 @@
+"""A task that a job calls as a function is part of that job, and its ack is warned of. Contract: K20.
+
+Rota warns once per call site and process. So that the tests do not depend on each other, those about the warning load
+their tasks from a file of their own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import runpy
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+import rota
+from support.workers import run_script
+
+SHOP = """
+import rota
+
+app = rota.App("sqlite:///jobs.db?durability=normal")
+acks = []
+
+def ack():
+    acks.append(rota.current_job().ack())
+
+@app.task
+def serve():
+    ack()
+
+@app.task
+async def aserve():
+    acks.append(await rota.current_job().aack())
+
+@app.task(keep_done=60)
+def serve_all():
+    for _ in range(3):
+        serve()
+
+@app.task(keep_done=60)
+async def aserve_all():
+    for _ in range(3):
+        await aserve()
+
+@app.task(processes=True)
+def serve_in_child():
+    serve_all()
+"""
+
+
+def warning(folder: Path, method: str, job_name: str) -> str:
+    """Return the warning about the line of `SHOP` that calls `method`."""
+    line = SHOP.partition(f".{method}()")[0].count("\n") + 1
+    return (
+        f"ack() at {folder / 'script.py'}:{line} finishes the whole {job_name!r} job, because that job called this "
+        "task as a function. Its remaining work can be lost, and any further ack fails. Enqueue the task instead of "
+        "calling it"
+    )
+
+
+def logged_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [record.message for record in caplog.records if (record.name, record.levelname) == ("rota.tasks", "WARNING")]
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Iterator[Any]:
+    (tmp_path / "script.py").write_text(SHOP)
+    shop = SimpleNamespace(**runpy.run_path(str(tmp_path / "script.py")))
+    shop.app.bind("memory://")
+    with closing(shop.app):
+        yield shop
+
+
+@pytest.fixture(params=["worker", "drain"])
+def run_jobs(shop: Any, request: pytest.FixtureRequest) -> Any:
+    return shop.app.drain if request.param == "drain" else lambda: shop.app.run(burst=True)
+
+
+# What the call shares with its job
+
+
+def test_a_called_task_reads_and_acts_on_its_callers_job(app: rota.App, jobs: Any) -> None:
+    app.queue("default", limits=["tokens"])
+    jobs.store.set_limit("tokens", rate="1/h burst 10")
+    seen, steps = [], []
+
+    @app.task(queue="other")
+    def called(customer: int) -> None:
+        job = rota.current_job()
+        seen.append((job.id, job.name, job.queue, job.attempts, job.arguments))
+        job.step("charge", lambda: steps.append(customer))
+        if job.attempts == 1:
+            raise rota.Retry(delay=0)
+        job.progress(0.5)
+        job.emit(customer)
+        job.spend("tokens", 1_000)
+
+    @app.task(keep_done=60)
+    def caller(month: str) -> None:
+        called(7)
+
+    result = caller.enqueue("May")
+    app.drain(raises=False)
+
+    assert seen == [(result.id, "caller", "default", attempt, {"month": "May"}) for attempt in (1, 2)]
+    assert steps == [entry.value for entry in result.stream()] == [7]
+    assert result.record().progress.done == 0.5
+    assert jobs.store.limits()[0].next_start_at > jobs.clock.now() + 900 * 3600
+
+
+@pytest.mark.parametrize(
+    ("error", "state", "attempts"),
+    [
+        (rota.Retry(delay=60), "pending", 1),
+        (rota.Snooze(60), "pending", 0),
+        (rota.Fail("declined"), "dead", 1),
+        (LookupError(), "pending", 1),
+    ],
+)
+def test_a_called_tasks_error_ends_the_whole_attempt_by_the_callers_rules(
+    app: rota.App, error: Exception, state: str, attempts: int
+) -> None:
+    unexpected = []
+
+    @app.task(max_attempts=1, fail_on=LookupError)
+    def called() -> None:
+        raise error
+
+    @called.on_retry
+    @called.on_dead
+    def hook(job: rota.CurrentJob, error: BaseException) -> None:
+        unexpected.append("hook")
+
+    @app.task
+    def caller() -> None:
+        called()
+        unexpected.append("the rest of the job")
+
+    with app.testing():
+        result = caller.enqueue()
+        app.drain(raises=False)
+
+        assert (result.record().state, result.record().attempts, unexpected) == (state, attempts, [])
+
+
+def get_pid() -> int:
+    return os.getpid()
+
+
+def test_a_called_task_has_no_timeout_or_process_of_its_own(app: rota.App) -> None:
+    in_process = app.task(queue="other", processes=True)(get_pid)
+
+    @app.task(timeout=0.001)
+    async def slow() -> None:
+        await asyncio.sleep(0.05)
+
+    @app.task
+    async def caller() -> int:
+        await slow()
+        return in_process()
+
+    with closing(app):
+        result = caller.enqueue()
+        app.run(queues=["default"], burst=True)
+
+        assert result.get(0) == os.getpid()
+
+
+# The warning
+
+
+@pytest.mark.parametrize(("name", "method"), [("serve_all", "ack"), ("aserve_all", "aack")])
+def test_a_called_tasks_ack_finishes_the_job_with_one_warning(
+    shop: Any, run_jobs: Any, name: str, method: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    for _ in range(2):
+        result = getattr(shop, name).enqueue()
+        run_jobs()
+        assert result.record().state == "done"
+
+    assert shop.acks == [True, False, False] * 2
+    assert logged_warnings(caplog) == [warning(tmp_path, method, name)]
+
+
+def test_each_call_site_gets_its_own_warning(shop: Any, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    shop.serve_all.enqueue()
+    shop.aserve_all.enqueue()
+    shop.app.drain()
+
+    assert logged_warnings(caplog) == [warning(tmp_path, "ack", "serve_all"), warning(tmp_path, "aack", "aserve_all")]
+
+
+def test_a_job_without_a_name_is_reported_by_its_queue(
+    shop: Any, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    shop.app.handler("imports")(lambda job: shop.serve())
+    shop.app.store.queue("imports").enqueue("row")
+    shop.app.drain()
+
+    assert logged_warnings(caplog) == [warning(tmp_path, "ack", "imports")]
+
+
+@pytest.mark.long
+def test_a_child_process_warns(tmp_path: Path) -> None:
+    main = "if __name__ == '__main__':\n    serve_in_child.enqueue()\n    app.run(burst=True)"
+    process = run_script(tmp_path, SHOP + main)
+
+    assert process.returncode == 0
+    assert process.stderr.count(warning(tmp_path, "ack", "serve_in_child")) == 1
+
+
+@pytest.mark.parametrize("name", ["serve", "aserve"])
+def test_an_enqueued_task_is_not_warned(shop: Any, run_jobs: Any, name: str, caplog: pytest.LogCaptureFixture) -> None:
+    getattr(shop, name).enqueue()
+    run_jobs()
+
+    assert (shop.acks, logged_warnings(caplog)) == ([True], [])
+
+
+@pytest.mark.parametrize("place", ["middleware before", "before", "after", "middleware after"])
+def test_a_jobs_own_ack_beside_a_call_is_not_warned(
+    shop: Any, run_jobs: Any, place: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    def reach(current: str) -> None:
+        if current == place:
+            shop.ack()
+
+    @shop.app.around
+    def middleware() -> Iterator[None]:
+        reach("middleware before")
+        yield
+        reach("middleware after")
+
+    @shop.app.task
+    def read_id() -> int:
+        return rota.current_job().id
+
+    @shop.app.task
+    def caller() -> None:
+        reach("before")
+        read_id()
+        reach("after")
+
+    caller.enqueue()
+    run_jobs()
+
+    assert (shop.acks, logged_warnings(caplog)) == ([True], [])
+
+
+def test_a_call_from_a_hook_is_not_warned(shop: Any, run_jobs: Any, caplog: pytest.LogCaptureFixture) -> None:
+    shop.app.on_success(lambda job, result: shop.serve())
+    shop.app.task(get_pid).enqueue()
+    run_jobs()
+
+    assert (shop.acks, logged_warnings(caplog)) == ([False], [])
+
+
+def test_a_call_outside_a_job_is_not_warned(shop: Any, caplog: pytest.LogCaptureFixture) -> None:
+    shop.serve_all()
+    asyncio.run(shop.aserve_all())
+
+    assert (shop.acks, logged_warnings(caplog)) == ([True] * 6, [])
+
+
+@pytest.mark.parametrize("name", ["serve", "aserve"])
+@pytest.mark.parametrize("eager", [False, True], ids=["drain", "eager"])
+@pytest.mark.parametrize("in_job", [False, True], ids=["outside a job", "in a job"])
+def test_a_job_that_runs_during_a_call_is_not_warned(
+    shop: Any, name: str, eager: bool, in_job: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    @shop.app.task
+    def called() -> None:
+        getattr(shop, name).enqueue()
+        if not eager:
+            shop.app.drain()
+        assert shop.acks == [True]
+
+    @shop.app.task
+    def caller() -> None:
+        called()
+
+    with shop.app.testing(eager=eager):
+        (caller.enqueue if in_job else caller)()
+        shop.app.drain()
+
+    assert (shop.acks, logged_warnings(caplog)) == ([True], [])
