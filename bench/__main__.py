@@ -57,6 +57,7 @@ def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
             libraries = [library for library in libraries if library in LIBRARIES]
             yield Benchmark("network", database, "all", partial(workloads.network, libraries, rounds))
             yield Benchmark("network", database, "harel", partial(transport.network_cycles_per_second, rounds))
+        yield Benchmark("groups", database, "Rota", partial(workloads.groups, rounds))
         yield Benchmark("microbatch", database, "Rota", workloads.microbatch)
         yield Benchmark("stream", database, "Rota", workloads.stream)
     for database in SERVERS:

@@ -71,3 +71,11 @@ FEATURES = {
     "plain": Library("Rota", "any database", "rota_features_app", ROTA, 1, 30),
     "microbatch": Library("Rota", "any database", "rota_features_app", ROTA, 1, 2_000, {"BENCH_MICROBATCH": "1"}),
 }
+GROUPINGS = {
+    name: Library("Rota", "any database", "rota_groups_app", ROTA, 10, 20_000, env)
+    for name, env in {
+        "No groups": {"BENCH_GROUPS": "0"},
+        "40 groups": {"BENCH_GROUPS": "40"},
+        "40 ordered groups": {"BENCH_GROUPS": "40", "BENCH_ORDERED": "1"},
+    }.items()
+}

@@ -13,7 +13,7 @@ from statistics import median
 import matplotlib
 from matplotlib.figure import Figure
 
-from bench.libraries import REDIS_BROKER
+from bench.libraries import GROUPINGS, REDIS_BROKER
 from bench.scaling import SHAPES
 from bench.servers import SERVERS
 from bench.transport import BACKLOGS, BATCHES
@@ -154,6 +154,8 @@ def _summary(results: Results) -> str:
             for name in BATCHES
         },
         "Micro-batching, against a plain task": (("Rota", "microbatch"), ("Rota", "plain")),
+        "40 groups, against no groups": (("Rota", "40 groups"), ("Rota", "No groups")),
+        "40 ordered groups, against no groups": (("Rota", "40 ordered groups"), ("Rota", "No groups")),
     }
     rows = [[title, *(against_best_peer(each, name) for each in SERVERS)] for name, title in COMPARISONS.items()]
     rows += [[title, *(divide(each, *pair) for each in SERVERS)] for title, pair in pairs.items()]
@@ -188,6 +190,7 @@ def render_markdown(results: Results) -> str:
         f"See [the method](README.md).\n\n{versions}.\n",
         _summary(results),
         results.section("Throughput", "Jobs/s: median and range.", THROUGHPUT, ranges=True),
+        results.section("Groups", "No-op jobs/s: median and range.", {name: name for name in GROUPINGS}, ranges=True),
         results.section(
             "Concurrent jobs",
             "Async jobs that wait a second, in one worker with 1,000 or 10,000 slots: median and range.",
