@@ -73,7 +73,7 @@ def test_jitter_does_not_shorten_expiry(app: rota.App) -> None:
         app.drain()
         waiting = jobs.records("pending")
         assert len(waiting) > 5
-        assert all(job.expires_at == pytest.approx(job.run_at + 5) for job in waiting)
+        assert all(job.expires_at == pytest.approx(job.run_at + 5, abs=1e-3) for job in waiting)
 
 
 def test_schedule_names_must_be_unique(app: rota.App) -> None:

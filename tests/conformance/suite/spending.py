@@ -41,7 +41,7 @@ def test_debt_stops_claims_until_it_is_repaid(store: Any, clock: ManualClock) ->
     store.set_limit("tokens", rate="10/s burst 10", max_running=5)
 
     assert spend(queue, 5, max_wait=99_000_000) == (100_000_000, False)
-    assert queue.explain(job_id).until == queue.stats().next_due_at == pytest.approx(clock.now() + 100.1)
+    assert queue.explain(job_id).until == queue.stats().next_due_at == pytest.approx(clock.now() + 100.1, abs=1e-6)
     clock.advance(100.099999)
     assert queue.claim_one() is None
     clock.advance(0.000001)
