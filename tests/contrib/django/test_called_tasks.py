@@ -8,6 +8,9 @@ from types import ModuleType
 from typing import Any
 
 import pytest
+from django.db import transaction
+
+import rota
 
 from .project import Project
 
@@ -66,3 +69,23 @@ def test_an_enqueued_task_is_not_warned(
 
     assert billing.acks == [True]
     assert "finishes the whole" not in caplog.text
+
+
+def test_enqueues_commit_once_with_an_ack_in_an_atomic_block(site: Project, billing: Any) -> None:
+    """This is the Django guide's alternative to calling the task."""
+
+    @site.app.task(name="enqueue_all")
+    def enqueue_all() -> None:
+        job = rota.current_job()
+        with transaction.atomic(site.alias):
+            for _ in range(3):
+                billing.serve.enqueue()
+            job.ack(tx=site.connection)
+            if job.attempts == 1:
+                raise ConnectionError("before the commit")
+        raise ConnectionError("after the commit")
+
+    enqueue_all.enqueue()
+
+    assert site.drain(advance=True) == 2 + 3
+    assert billing.acks == [True] * 3

@@ -33,11 +33,14 @@ def test_tasks_recover_in_a_new_queue_after_a_transport_has_taken_theirs(url: st
         task = old.task(ping)
         task.enqueue()
         assert old.drain() == 1
+        store.schedules.put("ping", 3600, task.item())
         store.transport("default").claim()
         with pytest.raises(ValueError, match="is a transport"):
             task.enqueue()
 
-        new.queue("default")
-        new.task(queue="tasks")(ping).enqueue()
+        task = new.task(queue="tasks")(ping)
+        store.schedules.put("ping", 3600, task.item())
+        task.enqueue()
+        store.schedules.run_now("ping")
 
-        assert new.drain() == 1
+        assert new.drain() == 2
