@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import os
 import runpy
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from greenlet import greenlet
 
 import rota
 from support.workers import run_script
@@ -289,3 +290,34 @@ def test_a_job_that_runs_during_a_call_is_not_warned(
         shop.app.drain()
 
     assert (shop.acks, logged_warnings(caplog)) == ([True], [])
+
+
+def test_async_middleware_is_not_warned_on_a_called_tasks_event_loop(
+    shop: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Around a sync task, it runs in an asyncio task of its own, whose stack has none of the worker's frames."""
+
+    @shop.app.around
+    async def middleware() -> AsyncIterator[None]:
+        yield
+        shop.ack()
+
+    @shop.app.task
+    def called() -> None:
+        asyncio.run(shop.app.adrain())
+
+    shop.app.task(get_pid).enqueue()
+    called()
+
+    assert (shop.acks, logged_warnings(caplog)) == ([True], [])
+
+
+def test_an_ack_can_be_the_first_frame_of_a_greenlet(shop: Any) -> None:
+    @shop.app.task
+    def hand_over() -> None:
+        shop.acks.append(greenlet(rota.current_job().ack).switch())
+
+    hand_over.enqueue()
+    shop.app.drain()
+
+    assert shop.acks == [True]
