@@ -62,12 +62,12 @@ class Server:
         self._settings = (*self._common, *log, *settings)
         self.start()
 
-    def start(self) -> None:
-        """Start or restart the server, and wait until it replies."""
+    def start(self, *options: str) -> None:
+        """Start or restart the server with any extra command-line options, and wait until it replies."""
         address = "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder
         with open(self.folder / "log", "ab") as log:
             self.process = subprocess.Popen(
-                [self.program, *self._config_file(), *address, *self._settings],
+                [self.program, *self._config_file(), *address, *self._settings, *options],
                 stdout=log,
                 stderr=log,
                 preexec_fn=partial(die_with_parent, signal.SIGKILL),

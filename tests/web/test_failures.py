@@ -9,7 +9,9 @@ import pytest
 
 import rota
 from rota import JobSpec
+from rota.model import rules
 from rota.testing import ManualClock
+from support.error_groups import SHARED_CAUSE, dead_letter_two_tasks
 
 from .conftest import Client
 
@@ -40,6 +42,37 @@ def mails(store: rota.Store, clock: ManualClock) -> rota.Queue:
 )
 def test_filters(client: Client, mails: rota.Queue, query: str, text: str) -> None:
     assert text in client.text(f"/failures?{query}")
+
+
+@pytest.mark.parametrize("limit", [rules.COUNT_LIMIT, 1])
+@pytest.mark.parametrize(
+    ("url", "text"),
+    [
+        ("/failures", "q · latest task: warm_cache ·"),
+        ("/", "Top error in q: ConnectionError: down (latest task: warm_cache)"),
+    ],
+    ids=["failures", "overview"],
+)
+def test_a_mixed_group_is_labelled_with_its_latest_task(
+    client: Client, store: rota.Store, monkeypatch: pytest.MonkeyPatch, limit: int, url: str, text: str
+) -> None:
+    monkeypatch.setattr(rules, "COUNT_LIMIT", limit)
+    dead_letter_two_tasks(store)
+
+    assert text in client.text(url)
+
+
+@pytest.mark.parametrize(("limit", "count"), [(rules.COUNT_LIMIT, "3"), (2, "2+")])
+def test_delete_warns_that_a_group_can_mix_tasks(
+    client: Client, store: rota.Store, monkeypatch: pytest.MonkeyPatch, limit: int, count: str
+) -> None:
+    monkeypatch.setattr(rules, "COUNT_LIMIT", limit)
+    dead_letter_two_tasks(store)
+
+    confirmation = client.text(client.link("/failures", "Delete"))
+
+    assert f"{count} dead jobs failed with {SHARED_CAUSE}." in confirmation
+    assert "An error group can mix tasks and error messages, and the list shows only the latest." in confirmation
 
 
 def test_healthy_queues_are_not_queried(client: Client, store: rota.Store, mails: rota.Queue) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 import pytest
 
 import rota
+from rota.testing import ManualClock
 from support.workflows import start_reminder, start_review, start_sagas
 
 from .conftest import Client
@@ -64,6 +65,29 @@ def test_the_list_shows_waits_and_errors(client: Client, store: rota.Store) -> N
     assert "No running workflows" in client.text("/workflows?state=running")
     for job_id in sagas.values():
         assert "card declined Failed" in client.text(f"/jobs/{job_id}")
+
+
+@pytest.mark.parametrize("selector", ["id", "cause", "all"])
+def test_delete_warns_that_it_covers_unfinished_children(
+    client: Client, store: rota.Store, clock: ManualClock, selector: str
+) -> None:
+    app = rota.App(store)
+
+    @app.task(queue="children")
+    def child() -> None:
+        raise rota.Fail("declined")
+
+    app.task(name="parent")(lambda: rota.current_job().gather("all", [child.item()])).enqueue()
+    app.drain(raises=False)
+    store.queue("children").redrive(where=rota.DeadLetterFilter())  # The dead workflow now has a pending child.
+    (dead,) = store.queue("default").dead_letters()
+    value = {"id": dead.id, "cause": dead.cause, "all": 1}[selector]
+    form = {"queue": "default", "state": "dead", "as_of": clock.now(), selector: value}
+
+    assert "Deleting a workflow also deletes its unfinished children." in client.get("/actions/purge", params=form).text
+    assert store.queue("children").stats().pending == 1
+    client.perform("purge", **form)
+    assert store.queue("children").jobs() == []
 
 
 def test_a_dead_workflow_can_be_cancelled(client: Client, store: rota.Store) -> None:
