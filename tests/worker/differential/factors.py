@@ -10,6 +10,7 @@ from typing import Any
 Choice = dict[str, Any]
 Pair = tuple[tuple[str, Any], ...]
 FLAG = (False, True)
+PRECISION_AT_IMPORT = 50
 
 # How a program ends, and the state, attempts and type of error that this leads to with `max_attempts=2`.
 ENDINGS = {

@@ -6,6 +6,7 @@ A job's only argument is its key, `"NUMBER/WAY"`. Child processes import this mo
 from __future__ import annotations
 
 import asyncio
+import decimal
 import functools
 import json
 import logging
@@ -31,6 +32,7 @@ NEIGHBOUR = "neighbour"
 SLOW_LIMIT = "milliseconds"
 logger = logging.getLogger("program")
 running: set[str] = set()
+decimal.getcontext().prec = factors.PRECISION_AT_IMPORT
 
 
 def current_key() -> str:
@@ -99,6 +101,8 @@ class Program:
     async def run(self) -> Any:
         does = self.does
         note("overlaps", self.key in running, self.key)
+        note("precision", decimal.getcontext().prec, self.key)
+        decimal.getcontext().prec = 4  # No other run may start with this.
         if does["step"] == "first":
             await self.step("first", self.prepare)
         else:

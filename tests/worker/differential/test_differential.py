@@ -1,4 +1,4 @@
-"""A job behaves the same however it is run. Contract: K15, K19."""
+"""A job behaves the same however it is run. Contract: K15, K19, K21."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def program_of(key: str, scenario: dict[str, Any]) -> Choice:
 
 def allow_differences(seen: Seen, reference: Seen, program: Choice, way: str) -> tuple[Seen, Seen]:
     """Remove the differences that the contract lists, and nothing else."""
-    ignored = {"hangs", "overlaps", "blocks the loop", "traceback starts in", "warned", "retry ignored"}
+    ignored = {"hangs", "overlaps", "blocks the loop", "traceback starts in", "warned", "retry ignored", "precision"}
     seen, reference = ({**job, "errors": list(map(last_line, job["errors"]))} for job in (seen, reference))
     if program["ending"] == "time out":
         ignored.add("middleware")
@@ -116,6 +116,8 @@ def broken_rules(seen: Seen, setup: Choice, program: Choice, way: str) -> Iterat
         yield "two attempts ran at once"
     if any(seen.get("blocks the loop", [])):
         yield "sync middleware ran on the event loop"
+    if leaked := set(seen.get("precision", [])) - {factors.PRECISION_AT_IMPORT}:
+        yield f"a run started with a decimal precision of {leaked}"
     if program["own_thread"] and "warned" not in seen:
         yield "the task's own thread got no warning"
     # The jobs of a micro-batch call share its exception, and one may raise it while another's hook runs.
