@@ -16,7 +16,6 @@ from support.scripts import run_python, write_files
 from support.wait import WAIT_TIMEOUT
 
 INITIAL = 50
-KINDS = ["thread", "async", "batch", "async batch"]
 
 SCRIPT = """
 import decimal
@@ -62,7 +61,10 @@ def swap_precision(precision: int) -> int:
 
 
 def define_task(app: rota.App, kind: str, *, at_once: int) -> Any:
-    """Define a task that sets a precision, waits until `at_once` jobs have done so, and returns its first and last."""
+    """Define a task that sets a precision, and waits until `at_once` jobs have done so.
+
+    The task returns the precisions with which it started and ended.
+    """
     barrier = threading.Barrier(at_once, timeout=WAIT_TIMEOUT)
 
     def run(precision: int) -> tuple[int, int]:
@@ -81,11 +83,11 @@ def define_task(app: rota.App, kind: str, *, at_once: int) -> Any:
     async def arun_batch(precisions: list[int]) -> list[tuple[int, int]]:
         return [await arun(*precisions)]
 
-    decorator = app.microbatch(size=1, max_calls=at_once) if "batch" in kind else app.task
-    return decorator({"thread": run, "async": arun, "batch": run_batch, "async batch": arun_batch}[kind])
+    decorator = app.microbatch(size=1, max_calls=at_once) if "microbatch" in kind else app.task
+    return decorator({"thread": run, "async": arun, "microbatch": run_batch, "async microbatch": arun_batch}[kind])
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", ["thread", "async", "microbatch", "async microbatch"])
 @pytest.mark.parametrize("runner", ["worker", "drain", "adrain"])
 def test_a_change_reaches_no_concurrent_or_later_job(app: rota.App, kind: str, runner: str) -> None:
     task = define_task(app, kind, at_once=2 if runner == "worker" else 1)
