@@ -4,7 +4,7 @@ import inspect
 import random
 import threading
 import tracemalloc
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from importlib import import_module
 from typing import Any
 
@@ -115,7 +115,7 @@ def test_both_transports_follow_the_protocols_and_keep_their_leases_apart(transp
         assert stored.ack(stored_lease)
 
 
-@pytest.mark.parametrize("cause", ["publish", "ack", "nack", "expiry"])
+@pytest.mark.parametrize("cause", ["publish", "publish_many", "ack", "nack", "expiry"])
 def test_a_waiting_claim_is_woken(transport: Any, clock: ManualClock, cause: str, monkeypatch: Any) -> None:
     monkeypatch.setattr("rota.in_memory.POLL_INTERVAL", 2 * WAIT_TIMEOUT)
     transport.publish("a", "first")
@@ -126,9 +126,10 @@ def test_a_waiting_claim_is_woken(transport: Any, clock: ManualClock, cause: str
         until(lambda: transport._waiting)
         causes = {"publish": lambda: transport.publish("b", "second"), "nack": lambda: transport.nack(lease)}
         causes |= {"ack": lambda: transport.ack(lease), "expiry": lambda: clock.advance(10**7)}
+        causes |= {"publish_many": lambda: transport.publish_many([("b", "second")])}
         causes[cause]()
 
-        assert waiting.result(WAIT_TIMEOUT).event == ("second" if cause in ("publish", "ack") else "first")
+        assert waiting.result(WAIT_TIMEOUT).event == ("first" if cause in ("nack", "expiry") else "second")
 
 
 def test_a_waiting_claim_notices_a_shortened_lease(monkeypatch: Any) -> None:
@@ -142,6 +143,39 @@ def test_a_waiting_claim_notices_a_shortened_lease(monkeypatch: Any) -> None:
         assert lease.heartbeat(0.001)
 
         assert waiting.result(WAIT_TIMEOUT).attempts == 2
+
+
+def test_a_waiting_claim_notices_a_clock_that_jumps(clock: ManualClock, in_thread: Any) -> None:
+    """A clock that is only a function wakes nobody. Contract: X7."""
+    transport: Any = rota.InMemoryTransport(clock.now)
+    transport.publish("a", "first")
+    transport.claim(visibility=10**6)
+    waiting = in_thread(transport.claim, wait=WAIT_TIMEOUT)
+    until(lambda: transport._waiting)
+
+    clock.advance(10**7)
+
+    assert waiting.result(WAIT_TIMEOUT / 2).attempts == 2
+
+
+def test_nothing_changes_during_a_claim(in_thread: Any) -> None:
+    """The claim is held up while it reads the time, and must not lease an event that is newer. Contract: C7."""
+    is_claiming, may_continue = threading.Event(), threading.Event()
+
+    def now() -> float:
+        is_claiming.set()
+        may_continue.wait(WAIT_TIMEOUT)
+        return 1000
+
+    transport = rota.InMemoryTransport(now)
+    claim = in_thread(transport.claim)
+    assert is_claiming.wait(WAIT_TIMEOUT)
+    publishing = in_thread(transport.publish, "a", "event")
+    wait([publishing], timeout=0.05)
+    may_continue.set()
+
+    assert claim.result(WAIT_TIMEOUT) is None
+    assert publishing.result(WAIT_TIMEOUT) == transport.claim().seq
 
 
 def test_threads_handle_each_group_in_order() -> None:

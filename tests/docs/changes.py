@@ -490,12 +490,9 @@ def moved_tasks() -> Iterator[Change]:
     yield change("a plain handle", handles.format("task.get_result(job_id)"), [(False, False), *["timed out"] * 2])
     keys = """
         def start(): task.using(unique_key="order").enqueue(0)
-        def resume(_):
-            if {}: task.using(unique_key="order").enqueue(0)
+        def resume(_): start()
     """
-    is_free = "not any(app.store.queue(name).find_key('order') for name in ('default', 'billing'))"
-    yield change("a unique key that is checked", keys.format(is_free), ["timed out"])
-    yield change("a unique key", keys.format("True"), ["timed out"] * 2)
+    yield change("a unique key", keys, ["timed out"] * 2)
     groups = """
         app.queue("default", ordered=True), app.queue("billing", ordered=True)
         def start(): task.using(group="ada").enqueue()

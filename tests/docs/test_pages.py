@@ -171,6 +171,7 @@ def test_contract_has_every_clause_that_the_conformance_suite_tests() -> None:
     # P5 and P6 are about tasks, not about engines: see tests/tasks. R5 is about cost, and section M about two stores.
     others = {"P5", "P6", "R5", "M1", "M2", "M3", "M4"}
     others |= {f"K{number}" for number in range(1, 22)}  # See tests/worker.
+    others |= {"K22"}  # See tests/engines/valkey.
     others |= {"O1", "O3", "O4"}  # See tests/tasks.
     others |= {f"Y{number}" for number in range(1, 8)}  # See tests/contrib/celery.
     others |= {"X9"}  # Only on PostgreSQL.

@@ -64,6 +64,43 @@ class Server:
 
     def start(self, *options: str) -> None:
         """Start or restart the server with any extra command-line options, and wait until it replies."""
+        self._launch(*options)
+        until(self._is_up)
+
+    def start_loading(self, prefix: str = "filler") -> None:
+        """Restart the server, and keep it loading its data until `finish_loading`.
+
+        This adds keys that start with `prefix`. The server pauses after reading each, for `WAIT_TIMEOUT` in all. It
+        answers clients between two keys, because each is as large as the interval at which it does so.
+        """
+        count, size = 12_000, 1024
+        fill = f"for n = 1, {count} do redis.call('SETRANGE', KEYS[1] .. n, {size}, 'x') end"
+        assert self.execute("EVAL", fill, 1, prefix) is None
+        self.execute("CONFIG", "SET", "rdbcompression", "no")
+        if self._reports("aof_enabled:1"):
+            self.execute("BGREWRITEAOF")
+            until(lambda: self._reports("aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"))
+        else:
+            self.execute("SAVE")
+        self.crash()
+        pause = round(WAIT_TIMEOUT * 1_000_000 / count)
+        self._launch("--key-load-delay", str(pause), "--loading-process-events-interval-bytes", str(size))
+        until(lambda: self._reports("loading:1"))
+
+    def finish_loading(self) -> None:
+        """Let the server load the rest of its data, and wait until it has."""
+        assert self._reports("loading:1")
+        assert self.execute("CONFIG", "SET", "key-load-delay", 0) == b"OK"
+        until(self._is_up)
+
+    def _reports(self, *lines: str) -> bool:
+        """Return whether the server is reachable, and INFO has these lines."""
+        try:
+            return set(lines) <= set(self.execute("INFO", "persistence").decode().splitlines())
+        except OSError:
+            return False
+
+    def _launch(self, *options: str) -> None:
         address = "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder
         with open(self.folder / "log", "ab") as log:
             self.process = subprocess.Popen(
@@ -72,7 +109,6 @@ class Server:
                 stderr=log,
                 preexec_fn=partial(die_with_parent, signal.SIGKILL),
             )
-        until(self._is_up)
 
     def _config_file(self) -> list[Path]:
         """Return the configuration file as arguments, if the server needs one."""

@@ -117,6 +117,10 @@ def test_a_pause_without_a_delay_lasts_for_the_backoff_rather_than_a_siblings_de
     assert 500 <= end.pause[1] <= 1000
 
 
+def test_a_pause_of_zero_does_not_last_for_a_siblings_delay() -> None:
+    assert run_once(group(rota.Snooze(5000), rota.Retry(delay=0, pause="queue"))) == End("pending", 1, 5000)
+
+
 @pytest.mark.parametrize("place", ["task", "step", "parallel step", "a step for each member"])
 @pytest.mark.parametrize("scope", ["queue", "group"])
 class TestPauseWithoutADelay:

@@ -142,6 +142,25 @@ def test_a_hooks_change_reaches_no_concurrent_or_later_job(app: rota.App) -> Non
     assert seen == {"hook": INITIAL, "concurrent": INITIAL, "later": INITIAL}
 
 
+def test_a_job_starts_with_the_same_traps(app: rota.App) -> None:
+    traps = decimal.getcontext().traps
+    traps[decimal.Inexact], traps[decimal.DivisionByZero] = True, False
+
+    @app.task
+    def divide() -> str:
+        with pytest.raises(decimal.Inexact):
+            decimal.Decimal(1) / 3
+        quotient = decimal.Decimal(1) / 0
+        decimal.getcontext().clear_traps()
+        return str(quotient)
+
+    results = [divide.enqueue() for _ in range(2)]
+    app.run(burst=True, concurrency=1)
+
+    assert [result.get(wait=0) for result in results] == ["Infinity"] * 2
+    assert traps[decimal.Inexact]
+
+
 def test_a_subclass_of_context_keeps_its_class(app: rota.App) -> None:
     class Money(decimal.Context):
         pass

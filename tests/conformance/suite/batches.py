@@ -350,6 +350,18 @@ def test_purging_a_successful_member_keeps_the_callback(queue: Any) -> None:
     assert drain(queue) == ["b", "then"]
 
 
+def test_purging_open_and_successful_members_together_settles_the_batch(store: Any, queue: Any) -> None:
+    """Contract: B1, B2."""
+    queue.start_batch([JobSpec(n, keep_done=60) for n in range(3)], JobSpec("then"), when="settled")
+    first, _, last = queue.claim_batch("worker", 3)
+    assert queue.ack_batch([first, last]) == 2
+
+    assert queue.purge() == 3
+
+    maintain(store)
+    assert claimed(queue) == ["then"]
+
+
 def test_dead_member_is_retained_while_it_blocks_the_callback(queue: Any, clock: ManualClock) -> None:
     """Contract: B1."""
     batch = queue.start_batch([JobSpec("member", keep_dead=10)], JobSpec("then"))

@@ -13,6 +13,7 @@ import rota.errors
 from conformance.suite.fixtures import TIMEOUT
 from rota import JobSpec
 from rota.errors import RotaError, StoreClosed
+from rota.testing.clock import ManualClock
 
 
 def test_blocking_claim_wakes_on_enqueue(queue: Any, in_thread: Callable[..., Any]) -> None:
@@ -62,6 +63,20 @@ def test_blocking_claim_wakes_when_a_group_has_capacity(store: Any, in_thread: C
     assert job.ack()
 
     assert claim.result(TIMEOUT).payload == 2
+
+
+def test_blocking_claim_notices_a_clock_that_jumps(
+    open_store: Callable[..., Any], clock: ManualClock, in_thread: Callable[..., Any]
+) -> None:
+    """A clock that is only a function wakes nobody. Contract: C3, X7."""
+    queue = open_store(clock=clock.now).queue("mail")
+    queue.enqueue("later", delay=3600)
+    claim = in_thread(queue.claim_one, wait=2 * TIMEOUT)
+    wait([claim], timeout=0.05)
+
+    clock.advance(3600)
+
+    assert claim.result(TIMEOUT).payload == "later"
 
 
 # Notifications

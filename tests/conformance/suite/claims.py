@@ -121,10 +121,13 @@ def test_job_is_redelivered_after_lease_expiry(queue: Any, clock: ManualClock) -
     assert second.ack()
 
 
+@pytest.mark.parametrize("group", [None, "a"])
 @pytest.mark.parametrize("settlement", SETTLEMENTS)
-def test_lease_expires_one_microsecond_after_its_deadline(queue: Any, clock: ManualClock, settlement: str) -> None:
-    """Contract: Q6."""
-    queue.enqueue_many([1, 2])
+def test_lease_expires_one_microsecond_after_its_deadline(
+    queue: Any, clock: ManualClock, settlement: str, group: str | None
+) -> None:
+    """Only a transport accepts a late settlement. Contract: Q6."""
+    queue.enqueue_many(JobSpec(n, group=group) for n in (1, 2))
     in_time, too_late = queue.claim_batch("worker", 2, visibility=10)
 
     clock.advance(10)
@@ -249,7 +252,10 @@ def test_claim_stops_after_a_suspect_or_passes_over_it(
     first = claim(9, "first")
     assert claim(9, "none") == [(healthy[2], False)]
     assert len(first) == 1
-    assert sorted(first + claim(99, "any")) == [(job_id, True) for job_id in suspects]
+    urgent = queue.enqueue("healthy", priority=1)
+    ahead, second = claim(9, "first")
+    assert ahead == (urgent, False)
+    assert sorted([*first, second, *claim(99, "any")]) == [(job_id, True) for job_id in suspects]
 
 
 def test_prefetch_consumes_rate_only_for_claimed_jobs(store: Any, engine: Engine) -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from conformance.suite.fixtures import claimed, drain
 from rota import JobSpec
+from rota.engines.protocol import Engine
 from rota.testing.clock import ManualClock
 
 
@@ -34,6 +35,7 @@ def test_dead_letter_records_its_history(queue: Any, clock: ManualClock) -> None
     assert (dead.id, dead.state, dead.payload, dead.group, dead.name) == (job_id, "dead", {"n": 1}, "a", "send")
     assert (dead.priority, dead.headers, dead.attempts, dead.releases) == (3, {"trace": "1"}, 2, 0)
     assert (dead.reason, dead.last_error, dead.died_at) == ("max attempts exceeded", "second", 1008)
+    assert not dead.worker_lost
     assert [(failure.at, failure.worker_id, failure.seconds, failure.error) for failure in dead.failures] == [
         (1000, "worker-1", 0, "ValueError: first"),
         (1008, "worker-2", 3, "second"),
@@ -47,6 +49,8 @@ def test_dead_letter_keeps_the_real_error(queue: Any, clock: ManualClock) -> Non
     queue.enqueue_many([JobSpec("abandoned", max_attempts=2), JobSpec("expired", expires=20), JobSpec("failed")])
     for job in queue.claim_batch("worker", 3):
         assert job.retry("real error", delay=0)
+    for job in queue.claim_batch("worker", 3):
+        assert job.release()
     *_, failed = queue.claim_batch("worker", 3, visibility=10)
     assert failed.fail()
     clock.advance(20)
@@ -94,6 +98,19 @@ def test_redrive_resets_attempts_and_expiry(queue: Any, clock: ManualClock) -> N
     assert (job.reason, job.died_at) == (None, None)
     assert queue.dead_letters() == []
     assert queue.claim_one().attempts == 1
+
+
+def test_redrive_skips_jobs_that_another_call_has_redriven(engine: Engine, queue: Any) -> None:
+    """A redrive selects its jobs first, so the engine can be given some that are no longer dead. Contract: D3, Q13."""
+    ids = fail_jobs(queue, "running", "pending")
+    assert queue.redrive(ids).ids == ids
+    running = queue.claim_one()
+    before = queue.jobs()
+
+    assert engine.queue("mail", {}).redrive(ids, "original") == []
+
+    assert queue.jobs() == before
+    assert running.ack()
 
 
 def test_redrive_restores_the_position_in_an_ordered_group(store: Any) -> None:
@@ -152,13 +169,14 @@ def test_redrive_loses_no_job_whose_key_an_open_transaction_has_taken(store: Any
     (old,) = fail_jobs(queue, JobSpec("old", unique_key="a"))
 
     with store.transaction() as tx:
-        queue.enqueue("new", unique_key="a", tx=tx)
+        new = queue.enqueue("new", unique_key="a", tx=tx)
         redrive = in_thread(queue.redrive, [old])
         # It waits for the transaction, or it is refused.
         wait([redrive], timeout=0.05)
 
     if redrive.exception() is not None:
         queue.redrive([old])
+    assert (queue.find_key("a"), queue.get_job(old).unique_key) == (new, None)
     assert sorted(claimed(queue)) == ["new", "old"]
 
 

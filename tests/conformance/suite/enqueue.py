@@ -83,9 +83,9 @@ def test_past_run_at_is_ready_immediately(queue: Any) -> None:
     assert claimed(queue) == ["long ago", "delay -5", "now"]
 
 
-@pytest.mark.parametrize("expires", [0, -1])
+@pytest.mark.parametrize("expires", [0, -1, -1000])
 def test_job_can_be_enqueued_already_expired(queue: Any, expires: int) -> None:
-    """Contract: Q2."""
+    """An expiry time of 0, which is the epoch, is a time like any other. Contract: Q2."""
     job_id = queue.enqueue("x", expires=expires)
 
     assert queue.get_job(job_id).expires_at == 1000 + expires

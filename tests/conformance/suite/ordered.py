@@ -147,6 +147,16 @@ def test_explain_suggests_redrive_only_while_the_job_is_dead(store: Any, gone: s
     assert "redrive" not in explanation.advice
 
 
+def test_dead_job_without_a_group_pauses_nothing(store: Any) -> None:
+    """Contract: L6."""
+    queue = store.queue("orders", ordered=True, on_dead="pause")
+    queue.enqueue_many(["dead", "next"])
+
+    assert queue.claim_one().fail()
+
+    assert claimed(queue) == ["next"]
+
+
 def test_expired_job_does_not_pause_its_group(store: Any) -> None:
     """Contract: L6."""
     queue = store.queue("orders", ordered=True, on_dead="pause")

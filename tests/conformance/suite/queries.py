@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from conformance.suite.fixtures import claimed
 from rota import DeadLetterFilter, JobSpec
 from rota.client._sync import paging
 from rota.engines.protocol import Engine
@@ -96,7 +97,7 @@ def test_peek_shows_what_the_next_claim_gets(store: Any) -> None:
         {},
         {"max_running_per_group": 2},
         {"max_running": 4},
-        {"rate": "1/h burst 6"},
+        {"rate": "1/h burst 7"},
         {"rate_per_group": "1/h burst 3"},
         {"ordered": True},
         {"on_dead": "pause"},
@@ -107,7 +108,8 @@ def test_peek_matches_claim_with_groups_and_expired_leases(store: Any, clock: Ma
     """Contract: Q14."""
     queue = store.queue("jobs", **options)
     queue.enqueue_many([JobSpec("exhausted", group="a", max_attempts=1), JobSpec("abandoned", group="b")])
-    assert len(queue.claim_batch("crashed", 2, visibility=1)) == 2
+    queue.enqueue("exhausted", max_attempts=1)
+    assert len(queue.claim_batch("crashed", 3, visibility=1)) == 3
     queue.enqueue_many(JobSpec(n, group=group, priority=n // 2) for group in ("a", "b", "c", None) for n in range(4))
     clock.advance(2)
 
@@ -116,6 +118,15 @@ def test_peek_matches_claim_with_groups_and_expired_leases(store: Any, clock: Ma
     assert [job.id for job in queue.peek(3)] == peeked[:3]
     assert queue.dead_letters() == []
     assert [job.id for job in queue.claim_batch("worker", 100)] == peeked
+
+
+def test_peek_predicts_the_round_robin_within_one_instant(queue: Any) -> None:
+    """A group has its own turn at each priority. Contract: Q14, L2."""
+    queue.enqueue_many(JobSpec(f"{group}{n}", group=group) for group in "ab" for n in range(3))
+    assert claimed(queue, 1) == ["a0"]
+    queue.enqueue("urgent", group="a", priority=1)
+
+    assert [job.payload for job in queue.peek()] == claimed(queue) == ["urgent", "b0", "a1", "b1", "a2", "b2"]
 
 
 def list_ids(engine: Engine, newest_first: bool = False, **where: Any) -> list[int]:

@@ -43,6 +43,22 @@ def test_rate_is_exact_to_the_microsecond(store: Any, clock: ManualClock) -> Non
         assert claimed(queue) == [number]
 
 
+def test_next_due_time_follows_the_rate_only_if_a_job_waits_for_it(store: Any, clock: ManualClock) -> None:
+    """Contract: R3, Q14."""
+    queue = store.queue("jobs", rate="6/m")
+    queue.enqueue_many(["first", JobSpec("later", delay=60)])
+    assert drain(queue) == ["first"]
+    assert queue.stats().next_due_at == 1060
+
+    queue.enqueue("throttled")
+    queue.pause(until=1030)
+    assert queue.stats().next_due_at == 1030
+    queue.resume()
+    assert queue.stats().next_due_at == 1009.9
+    clock.set(1009.899999)
+    assert queue.stats().next_due_at == 1009.9
+
+
 def test_burst_refills_over_time(store: Any, clock: ManualClock) -> None:
     """There are no fixed windows. Contract: R2."""
     queue = store.queue("jobs", rate=Rate(60, per=60, burst=5))

@@ -179,7 +179,7 @@ def test_progress_allows_for_rounding_errors(queue: Any) -> None:
     """Contract: Q16."""
     job_id = queue.enqueue("x")
     job = queue.claim_one()
-    for done, stored in ((1.0000000000000007, 1), (-7e-16, 0)):
+    for done, stored in ((1.0000000000000007, 1), (-7e-16, 0), (1.000001, 1), (-0.000001, 0)):
         job.progress(done)
         assert job.heartbeat()
         assert queue.get_job(job_id).progress == (stored, "")

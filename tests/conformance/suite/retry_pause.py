@@ -95,7 +95,10 @@ def test_retry_pause_requires_a_delay(queue: Any) -> None:
         job.release(pause="group")
     with pytest.raises(ValueError, match="pause must be"):
         job.retry(pause="world")
-    assert job.ack()
+    with pytest.raises(ValueError, match="pause must be"):
+        job.release(delay=1, pause="world")
+    assert job.release(delay=0, pause="queue")
+    assert claimed(queue) == [1]
 
 
 @pytest.mark.parametrize(("max_attempts", "on_dead"), [(1, "pause"), (1, "continue"), (2, "continue")])

@@ -408,11 +408,16 @@ def test_overlap_skip_waits_for_the_previous_job(store: Any, queue: Any, clock: 
 
 
 @pytest.mark.parametrize("ending", ["done", "kept", "dead", "cancelled"])
-def test_run_now_skips_until_the_previous_job_has_finished(store: Any, queue: Any, ending: str) -> None:
+def test_run_now_skips_until_the_previous_job_has_finished(
+    store: Any, queue: Any, clock: ManualClock, ending: str
+) -> None:
     """Contract: S6."""
     schedules = store.schedules
     schedules.put("sync", 60, JobSpec("x", queue="mail", keep_done=DAY if ending == "kept" else 0), overlap="skip")
     first = schedules.run_now("sync")
+    assert schedules.run_now("sync") == first
+    assert queue.claim_one("crashed", visibility=1)
+    clock.advance(2)
     assert schedules.run_now("sync") == first
     job = queue.claim_one()
     assert schedules.run_now("sync") == first

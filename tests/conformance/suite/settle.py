@@ -88,7 +88,11 @@ def test_release_refunds_the_attempt(queue: Any, clock: ManualClock) -> None:
     clock.advance(9.999999)
     assert queue.claim_one() is None
     clock.advance(0.000001)
-    assert queue.claim_one().attempts == 1
+    assert (job := queue.claim_one()).attempts == 1
+
+    clock.advance(5)
+    assert job.release(delay=0)
+    assert queue.claim_one().run_at == 1015, "a delay of 0 gives up the job's position"
 
 
 def test_heartbeat_resets_the_deadline(queue: Any, clock: ManualClock) -> None:
@@ -124,9 +128,12 @@ def test_heartbeat_batch_returns_lost_leases(queue: Any, clock: ManualClock) -> 
     assert jobs[2].ack()
 
 
-@pytest.mark.parametrize(("attempt", "shortest", "longest"), [(1, 1, 2), (2, 2, 4), (3, 4, 8), (12, 1800, 3600)])
+@pytest.mark.parametrize(
+    ("backoff", "attempt", "shortest", "longest"),
+    [(2, 1, 1, 2), (2, 2, 2, 4), (2, 3, 4, 8), (2, 12, 1800, 3600), (0.000001, 33, 1800, 3600)],
+)
 def test_backoff_doubles_with_each_attempt_up_to_an_hour(
-    open_store: Callable[..., Any], attempt: int, shortest: float, longest: float
+    open_store: Callable[..., Any], backoff: float, attempt: int, shortest: float, longest: float
 ) -> None:
     """With equal jitter. Contract: Q8."""
 
@@ -137,7 +144,7 @@ def test_backoff_doubles_with_each_attempt_up_to_an_hour(
             return self.value
 
     rng = Chosen()
-    queue = open_store(rng=rng).queue("mail", max_attempts=math.inf, backoff=2)
+    queue = open_store(rng=rng).queue("mail", max_attempts=math.inf, backoff=backoff)
     for rng.value, delay in ((0.0, shortest), (0.5, (shortest + longest) / 2), (1 - 2**-53, longest)):
         queue.enqueue("x")
         for _ in range(attempt - 1):
@@ -209,7 +216,7 @@ def test_cancel_deletes_pending_and_running_jobs(queue: Any) -> None:
     """The handler finds out at its next heartbeat. Contract: Q10."""
     pending, running = (
         queue.enqueue("pending", delay=60, unique_key="a"),
-        queue.enqueue("running", unique_key="b"),
+        queue.enqueue("running", unique_key="b", unique_for=60),
     )
     job = queue.claim_one()
 

@@ -104,6 +104,20 @@ def test_unique_key_survives_an_uncommitted_settlement(store: Any, queue: Any, o
     assert [job.payload for job in queue.jobs()] == ["first"] * (outcome != "ack")
 
 
+@pytest.mark.parametrize("outcome", ["ack", "fail", "retry", "release"])
+def test_finishing_a_job_frees_its_key_within_the_transaction(store: Any, queue: Any, outcome: str) -> None:
+    """On the last attempt, only a release does not finish it. Contract: Q15, X1."""
+    first = queue.enqueue("first", unique_key="k", max_attempts=1)
+    job = queue.claim_one()
+
+    with store.transaction() as tx:
+        assert getattr(job, outcome)(tx=tx)
+        holder = queue.enqueue("second", unique_key="k", tx=tx)
+
+    assert (holder == first) == (outcome == "release")
+    assert queue.find_key("k") == queue.claim_one().id == holder
+
+
 def test_rollback_unlocks_a_deduplicated_job(store: Any, queue: Any) -> None:
     """Contract: Q15, X1."""
     first = queue.enqueue("first", unique_key="k", expires=60)
@@ -139,6 +153,23 @@ def test_rollback_undoes_everything(store: Any, queue: Any, clock: ManualClock) 
     clock.advance(10.000001)
     assert not jobs[1].ack()
     assert claimed(queue) == [2, 3]
+
+
+def test_rollback_undoes_the_calls_of_a_transport(store: Any, transport: Any) -> None:
+    """Contract: X1, X2."""
+    transport.publish_many([(group, "event") for group in "abc"])
+    acked, nacked, renewed = transport.claim_batch(n=3)
+    before = store.queue("events").jobs()
+
+    def act(tx: Any) -> None:
+        transport.publish("d", "event", tx=tx)
+        assert transport.ack(acked, tx=tx)
+        assert transport.nack(nacked, tx=tx)
+        assert renewed.heartbeat(100, tx=tx)
+
+    rolled_back(store, act)
+
+    assert store.queue("events").jobs() == before
 
 
 def test_transaction_can_be_rolled_back_inside_its_block(store: Any, queue: Any) -> None:
@@ -186,6 +217,27 @@ def test_timestamps_are_taken_at_the_call(store: Any, queue: Any, clock: ManualC
 
     job = queue.get_job(job_id)
     assert (job.enqueued_at, job.run_at) == (1005, 1015)
+
+
+def test_settlements_have_the_time_of_the_call(store: Any, clock: ManualClock) -> None:
+    """So do the pauses that they cause. Contract: C7, Q7, R4, X1."""
+    queue = store.queue("jobs", on_dead="pause", keep_done=60)
+    queue.enqueue_many(rota.JobSpec("x", group=group, max_attempts=1 if group == "c" else 2) for group in "abcde")
+    acked, failed, exhausted, retried, released = queue.claim_batch("worker", 5)
+
+    with store.transaction() as tx:
+        acked.ack(tx=tx)
+        failed.fail(tx=tx)
+        exhausted.retry(tx=tx)
+        retried.retry(delay=20, pause="group", tx=tx)
+        released.release(delay=20, tx=tx)
+        clock.advance(5)
+
+    acked, failed, exhausted, retried, released = queue.jobs()
+    assert acked.done_at == failed.died_at == failed.failures[0].at == exhausted.died_at == 1000
+    assert retried.run_at == released.run_at == 1020
+    pauses = [queue.explain(group=job.group) for job in (failed, retried)]
+    assert [(pause.since, pause.until) for pause in pauses] == [(1000, None), (1000, 1020)]
 
 
 def test_calls_that_would_bypass_the_transaction_are_rejected(store: Any, queue: Any) -> None:
@@ -355,8 +407,9 @@ def test_lease_can_be_settled_only_once_per_transaction(store: Any, queue: Any) 
     with store.transaction() as tx:
         assert job.heartbeat(60, tx=tx)
         assert job.ack(tx=tx)
-        with pytest.raises(LeaseLost):
-            job.ack(tx=tx)
+        for call in (job.ack, job.heartbeat):
+            with pytest.raises(LeaseLost):
+                call(tx=tx)
 
     assert queue.jobs() == []
 

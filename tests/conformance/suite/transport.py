@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from concurrent.futures import wait
 from functools import partial
 from typing import Any
 
 import pytest
 
+from conformance.suite.fixtures import TIMEOUT
 from rota import JobSpec
 from rota.errors import LeaseLost, PayloadError
 from rota.testing.clock import ManualClock
+from support.wait import until
 
 
 def publish(transport: Any, *groups: str) -> None:
@@ -104,18 +107,28 @@ def test_invalid_event_fails_its_whole_batch(transport: Any) -> None:
     assert transport.claim_batch(n=5) == transport.publish_many([]) == []
 
 
+def test_claim_never_sees_part_of_a_batch(transport: Any, in_thread: Callable[..., Any]) -> None:
+    """Contract: T7."""
+    publishing = in_thread(transport.publish_many, [(f"group {number}", number) for number in range(100)])
+
+    first = until(transport.claim)
+
+    assert [lease.seq for lease in (first, *transport.claim_batch(n=100))] == publishing.result(TIMEOUT)
+
+
 # Priority
 
 
 def test_transport_priority_filters_without_ordering(transport: Any) -> None:
     """Contract: T2."""
-    for number, priority in enumerate([0, 5, 9, 5]):
+    for number, priority in enumerate([0, 5, 9, 5, -1]):
         transport.publish(f"group {priority} {number}", number, priority)
 
     assert transport.claim(min_priority=10) is None
     assert [transport.claim(min_priority=5).event for _ in range(3)] == [1, 2, 3]
     assert transport.claim(min_priority=5) is None
-    assert transport.claim().event == 0
+    assert [lease.event for lease in transport.claim_batch(n=9, min_priority=0)] == [0]
+    assert transport.claim().event == 4
 
 
 def test_first_event_decides_the_priority_of_its_group(transport: Any) -> None:
@@ -144,6 +157,59 @@ def test_heartbeat_keeps_the_group_blocked(transport: Any, clock: ManualClock) -
     clock.advance(0.000001)
     assert not lease.heartbeat()
     assert transport.claim().event == 0
+
+
+def test_heartbeats_hide_no_expired_lease(transport: Any, clock: ManualClock) -> None:
+    """There are enough of them for an engine to discard the deadlines that they replaced. Contract: Q3, Q7."""
+    publish(transport, *"abcde")
+    a, b, c, d, _ = transport.claim_batch(n=5, visibility=30)
+    for lease, extend in ((a, 60), (d, 70), (b, 60), (d, 70), (a, 10), (c, 40)):
+        assert lease.heartbeat(extend)
+    assert transport.claim() is None
+
+    clock.advance(31)
+
+    assert consume(transport) == ["a", "e"]
+
+
+def test_empty_or_zero_argument_does_not_mean_the_default(transport: Any) -> None:
+    """Contract: C2, C6, Q4."""
+    publish(transport, *"ab")
+    lease = transport.claim()
+
+    with pytest.raises(ValueError, match="worker_id must not be empty"):
+        transport.claim("")
+    with pytest.raises(ValueError, match="visibility must be more than 0 seconds"):
+        transport.claim(visibility=0)
+    with pytest.raises(ValueError, match="extend must be more than 0 seconds"):
+        lease.heartbeat(0)
+    with pytest.raises(TypeError, match=r"delay.*got False"):
+        transport.nack(lease, False)
+
+    assert consume(transport) == ["b"]
+    assert transport.ack(lease)
+
+
+def test_wait_for_an_event_ends_while_the_clock_is_frozen(transport: Any, in_thread: Callable[..., Any]) -> None:
+    """Contract: C4."""
+    claim = in_thread(transport.claim, wait=0.05)
+    wait([claim], timeout=TIMEOUT)
+    publish(transport, "a")  # This ends a claim that would wait forever.
+
+    assert claim.result(TIMEOUT) is None
+
+
+def test_lease_of_another_transport_is_invalid(transport: Any, store: Any) -> None:
+    """Contract: Q6, X3."""
+    publish(transport, "a")
+    lease, other = transport.claim(), store.transport("other")
+
+    for settle in (other.ack, other.nack):
+        assert settle(lease) is False
+        with pytest.raises(LeaseLost), store.transaction() as tx:
+            settle(lease, tx=tx)
+
+    assert transport.ack(lease)
 
 
 @pytest.mark.parametrize("end", ["ack", "nack"])
@@ -184,25 +250,40 @@ def test_next_claim_in_its_group_ends_an_expired_lease(transport: Any, clock: Ma
     assert transport.ack(new)
 
 
-def test_expired_lease_ends_when_its_event_dies(transport: Any, store: Any, clock: ManualClock) -> None:
-    """Contract: T3."""
+def test_claim_of_a_redriven_event_ends_an_expired_lease(transport: Any, store: Any, clock: ManualClock) -> None:
+    """The group's next claim need not be for the same event. Contract: T3."""
+    publish(transport, *"aa")
+    dead = transport.claim()
+    assert dead.job.fail()
+    old = transport.claim("worker", 10)
+    clock.advance(10.000001)
+    store.queue("events").redrive([dead.seq])
+    assert transport.claim().seq == dead.seq
+
+    assert not transport.ack(old)
+
+
+def test_expired_lease_ends_when_its_event_expires(transport: Any, store: Any, clock: ManualClock) -> None:
+    """Swept or not. Contract: T3."""
     queue = store.queue("events")
     publish(transport, "a")
     queue.enqueue("expires", group="b", expires=20)
     transport.claim()
     lease = transport.claim("worker", 10)
     clock.advance(20)
-    assert queue.sweep_expired() == 1
 
+    assert not transport.ack(lease)
+    assert queue.sweep_expired() == 1
     assert not transport.ack(lease)
 
 
-def test_nack_with_a_delay_parks_the_group(transport: Any, clock: ManualClock) -> None:
+@pytest.mark.parametrize("delay", [10, 0.000001])
+def test_nack_with_a_delay_parks_the_group(transport: Any, clock: ManualClock, delay: float) -> None:
     """Through the end of the delay. Contract: T4."""
     publish(transport, *"aab")
-    assert transport.nack(transport.claim(), delay=10)
+    assert transport.nack(transport.claim(), delay=delay)
 
-    clock.advance(10)
+    clock.advance(delay)
     assert consume(transport) == ["b"]
     clock.advance(0.000001)
     assert transport.claim().event == 0
@@ -245,7 +326,7 @@ def test_nack_without_a_delay_redelivers(transport: Any) -> None:
     for attempt in range(1, 30):
         lease = transport.claim()
         assert (lease.event, lease.attempts) == (0, attempt)
-        assert transport.nack(lease)
+        assert transport.nack(lease) if attempt % 2 else transport.nack(lease, None)
 
 
 def test_transport_can_limit_the_attempts(store: Any, clock: ManualClock) -> None:
@@ -254,6 +335,7 @@ def test_transport_can_limit_the_attempts(store: Any, clock: ManualClock) -> Non
     publish(transport, *"aab")
 
     assert transport.nack(transport.claim())
+    assert store.queue("events").jobs()[0].run_at == clock.now()
     assert transport.ack(transport.claim())
     lease = transport.claim("worker", 10)
     assert (lease.event, lease.attempts) == (0, 2)

@@ -265,12 +265,23 @@ def test_deduplicated_job_is_locked_until_commit(store: Any, queue: Any, in_thre
     assert (job or queue.claim_one()).id == job_id
 
 
-def test_dead_job_keeps_its_key_and_can_be_redriven(queue: Any) -> None:
-    """Contract: Q15."""
+def test_dead_job_keeps_its_key_and_can_be_redriven(queue: Any, clock: ManualClock) -> None:
+    """It then holds the key until it finishes again. Contract: Q15, D3."""
     job_id = queue.enqueue("export", unique_key="k", unique_for=86400)
     assert queue.claim_one().fail()
 
     assert queue.enqueue("again", unique_key="k", unique_for=86400) == job_id
-    queue.redrive([job_id])
+    assert queue.redrive([job_id]).keys_taken == 0
 
-    assert queue.claim_one().id == job_id
+    clock.advance(86400)
+    assert queue.enqueue("again", unique_key="k") == queue.claim_one().id == job_id
+
+
+def test_purging_a_finished_job_does_not_shorten_unique_for(queue: Any) -> None:
+    """Contract: Q15."""
+    job_id = queue.enqueue("export", unique_key="k", unique_for=60)
+    assert queue.claim_one().fail()
+
+    assert queue.purge("dead") == 1
+
+    assert queue.enqueue("again", unique_key="k") == job_id

@@ -1,4 +1,4 @@
-"""A dead or frozen shard affects only its own jobs. Contract: K14."""
+"""A dead, frozen or loading shard affects only its own jobs. Contract: K14, K22."""
 
 from __future__ import annotations
 
@@ -80,6 +80,38 @@ def test_new_processes_start_without_a_shard(
     assert len(done) == len(set(done))
     worker.stop()
     app.close()
+
+
+def test_new_processes_start_while_a_shard_is_loading(
+    cluster: Cluster,
+    victim: ClusterServer,
+    lost: set[int],
+    caplog: pytest.LogCaptureFixture,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    url, done = cluster.url().replace("snapshot", "full"), list[int]()
+    with rota.open(url) as store:
+        queue = store.queue("imports", partitions=16)
+        ids = {queue.enqueue("x", group=group) for group in GROUPS}
+    victim.start_loading("{" + hash_tags("imports", 16)[min(lost)] + "}filler")
+    app = rota.App(url)
+    app.handler("imports")(lambda job: done.append(job.id))
+
+    with closing(app):
+        worker = WorkerThread(app)
+        try:
+            until(lambda: set(done) == {job_id for job_id in ids if job_id % 16 not in lost} or worker.error)
+            (warning,) = Cli(url, capsys, monkeypatch)("doctor", "--json").json["warnings"]
+            assert warning.startswith(f"127.0.0.1:{victim.port}: unreachable")
+            assert "unless it is still loading" in warning
+        finally:
+            victim.finish_loading()
+            until(lambda: set(done) == ids or worker.error)
+            worker.stop()
+
+    assert sorted(done) == sorted(ids)
+    assert "snapshots" not in caplog.text
 
 
 @pytest.mark.long
