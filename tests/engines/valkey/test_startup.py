@@ -86,6 +86,22 @@ def test_open_waits_out_a_short_load(monkeypatch: pytest.MonkeyPatch, caplog: py
     assert "has no append-only file" in caplog.text
 
 
+def test_call_that_waits_for_a_load_leaves_the_pool_to_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a cluster, the others may be for healthy shards."""
+
+    def pause(number: int) -> None:
+        server.finish_loading()
+        queue.enqueue("during the pause")
+
+    with closing(Server()) as server, rota.open(server.url() + "&pool_size=1") as store:
+        queue = store.queue("mail")
+        server.start_loading()
+        store.session.engine.executor.reset()  # Like a forked process, the store has yet to check the server.
+        monkeypatch.setattr("rota.engines.valkey.executor.back_off", pause)
+
+        assert [job.payload for job in queue.jobs()] == ["during the pause"]
+
+
 def test_worker_waits_for_a_clusters_slots(
     caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
