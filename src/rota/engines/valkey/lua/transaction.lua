@@ -44,7 +44,7 @@ local function reserve_key(queue, key)
         is_waiting = is_waiting,
         is_cancelling = enqueue.is_cancelling(queue, job),
         allows_replace = job and enqueue.allows_replace(job),
-        outlives_job = not job or job.key_until > now,
+        key_until = unique.get(queue, key).ends_at,
         lock = is_waiting and locks.lock_job(queue, job),
     })
 end
