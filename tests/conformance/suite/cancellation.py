@@ -100,6 +100,32 @@ def test_a_request_refunds_the_last_attempt(queue: Any, clock: ManualClock, endi
     assert queue.claim_one().attempts == 1
 
 
+def test_a_job_that_is_being_cancelled_refuses_duplicates_until_it_finishes(queue: Any) -> None:
+    """Contract: F16, Q15."""
+    job_id = queue.enqueue("x", unique_key="k", unique_for=60)
+    job = queue.claim_one()
+    assert queue.signal(job_id, "go", 1)
+    assert queue.request_cancel(job_id)
+
+    with pytest.raises(rota.DuplicateJob, match=r"'mail'.*'k'.*being cancelled") as caught:
+        queue.enqueue("y", unique_key="k")
+    assert caught.value.job == job_id
+
+    assert job.fail()
+    assert queue.enqueue("y", unique_key="k") == job_id
+
+
+def test_a_deletion_frees_the_key_within_its_transaction(store: Any, queue: Any) -> None:
+    """Even with `unique_for`. Contract: Q10, Q15, X1."""
+    job_id = queue.enqueue("old", unique_key="k", unique_for=60)
+
+    with store.transaction() as tx:
+        assert queue.request_cancel(job_id, tx=tx)
+        new = queue.enqueue("new", unique_key="k", tx=tx)
+
+    assert [job.id for job in queue.jobs()] == [queue.find_key("k")] == [new] != [job_id]
+
+
 def cancel_beside(store: Any, in_thread: Callable[..., Any], write: Callable[[Any], Any], cancel: Any) -> Any:
     """Start `cancel` while a transaction that has made a write is open, and return its result after the commit."""
     with store.transaction() as tx:

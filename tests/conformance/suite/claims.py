@@ -48,10 +48,11 @@ def test_claim_can_override_the_visibility_timeout(queue: Any) -> None:
 def test_min_priority_skips_lower_priorities(queue: Any) -> None:
     """Contract: L1, Q4."""
     queue.enqueue_many([JobSpec("normal"), JobSpec("high", priority=5), JobSpec("higher", priority=6, group="a")])
+    queue.enqueue("low", priority=-1)
 
     assert [job.payload for job in queue.claim_batch("worker", 9, min_priority=5)] == ["higher", "high"]
     assert queue.claim_one(min_priority=1) is None
-    assert queue.claim_one(min_priority=0).payload == "normal"
+    assert [job.payload for job in queue.claim_batch("worker", 9, min_priority=0)] == ["normal"]
 
 
 def test_empty_worker_id_is_rejected(queue: Any) -> None:

@@ -24,6 +24,19 @@ def test_times_are_whole_microseconds(queue: Any, clock: ManualClock) -> None:
         assert queue.get_job(queue.enqueue("x", run_at=instant)).run_at == microseconds / 1_000_000
 
 
+def test_time_zero_is_a_time_like_any_other(queue: Any, clock: ManualClock) -> None:
+    """A test's clock may well start there. Contract: C1, C6."""
+    clock.set(0)
+    queue.enqueue_many([JobSpec("done", group="a", keep_done=60), JobSpec("dead", group="a", unique_key="k")])
+    assert queue.claim_one().ack()
+    assert queue.claim_one().fail()
+    queue.pause(until=0)
+
+    done, dead = queue.jobs()
+    assert (done.done_at, dead.died_at) == (0, 0)
+    assert (queue.groups(), queue.find_key("k"), queue.claim_one(), queue.stats().paused) == ([], None, None, False)
+
+
 def test_range_of_a_duration_is_checked_after_rounding(queue: Any) -> None:
     """Contract: C1."""
     with pytest.raises(ValueError, match="visibility must be more than 0 seconds"):
@@ -151,9 +164,9 @@ def test_operation_reads_the_clock_once(open_store: Callable[..., Any]) -> None:
 
 
 def test_backward_clock_loses_no_job(queue: Any, clock: ManualClock) -> None:
-    """Contract: C9."""
+    """Nor does it end a delay. Contract: C9, Q3."""
     queue.enqueue_many(JobSpec(n, group=f"group {n % 2}") for n in range(4))
-    queue.enqueue_many([4, 5])
+    queue.enqueue_many([4, 5, JobSpec("not yet due", delay=60)])
     job = queue.claim_one()
 
     clock.set(10)

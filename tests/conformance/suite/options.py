@@ -92,7 +92,7 @@ def test_configure_changes_options_of_a_handle_that_enqueues_batches(store: Any,
 
 
 def test_ordered_can_change_only_while_the_queue_has_no_jobs(store: Any) -> None:
-    """Contract: L9."""
+    """Finished jobs do not count. Contract: L9."""
     queue = store.queue("jobs")
     queue.enqueue_many(JOBS)
 
@@ -101,6 +101,9 @@ def test_ordered_can_change_only_while_the_queue_has_no_jobs(store: Any) -> None
     with pytest.raises(ValueError, match="ordered"):
         store.queue("jobs", ordered=True).enqueue("x")
     assert drain(queue) == [1, 2, 3]
+    queue.enqueue_many([JobSpec("done", keep_done=60), "dead"])
+    assert queue.claim_one().ack()
+    assert queue.claim_one().fail()
 
     store.configure("jobs", ordered=True)
     queue.enqueue_many(JOBS)

@@ -55,10 +55,13 @@ def test_queue_and_group_pauses_are_independent(queue: Any) -> None:
 
 
 def test_group_pause_expires(queue: Any, clock: ManualClock) -> None:
-    """Contract: L7."""
+    """Pausing again changes its end, but not its start. Contract: L7, Q14."""
     queue.enqueue("a", group="a")
+    queue.pause("a", until=1030)
+    clock.advance(5)
     queue.pause("a", reason="their API is down", until=1060)
 
+    assert queue.explain(group="a").since == 1000
     (group,) = queue.groups()
     assert (group.paused, group.reason, group.until) == (True, "their API is down", 1060)
     clock.set(1059.999999)
@@ -72,6 +75,8 @@ def test_queue_pause_expires(queue: Any, clock: ManualClock) -> None:
     """Contract: L7."""
     queue.enqueue("x")
     queue.pause(reason="maintenance", until=1060)
+    assert queue.pause("a")
+    assert queue.resume("a")
 
     stats = queue.stats()
     assert (stats.paused, stats.reason, stats.until) == (True, "maintenance", 1060)

@@ -85,7 +85,7 @@ def test_ungrouped_jobs_are_exempt_from_round_robin(queue: Any, clock: ManualClo
 
 
 def test_group_is_positioned_by_its_last_claim(queue: Any, clock: ManualClock) -> None:
-    """Contract: L2."""
+    """Or by its head's enqueue, if that is later. Contract: L2."""
     queue.enqueue_many([JobSpec("a1", group="a"), JobSpec("a2", group="a")])
     clock.advance(10)
     queue.enqueue("before the claim")
@@ -95,6 +95,10 @@ def test_group_is_positioned_by_its_last_claim(queue: Any, clock: ManualClock) -
     queue.enqueue("after the claim")
 
     assert claimed(queue) == ["before the claim", "a2", "after the claim"]
+
+    clock.advance(10)
+    queue.enqueue_many(["after the last claim", JobSpec("a3", group="a")])
+    assert claimed(queue) == ["after the last claim", "a3"]
 
 
 def test_past_run_at_does_not_move_a_group_forward(queue: Any, clock: ManualClock) -> None:

@@ -151,6 +151,7 @@ def test_each_group_has_its_own_rate(store: Any, clock: ManualClock) -> None:
     queue.enqueue("c0", group="c")
     assert claimed(queue) == ["c0"]
     clock.advance(0.000001)
+    assert queue.stats().next_due_at > clock.now()
     assert claimed(queue) == ["a1", "b1"]
     assert queue.peek() == []
 
@@ -181,7 +182,9 @@ def test_group_rate_combines_with_other_limits(store: Any, clock: ManualClock, o
     queue = store.queue("jobs", rate_per_group=Rate(1, per=1, burst=2), **options)
     queue.enqueue_many([JobSpec(n, group="a") for n in range(9)])
 
-    assert drain(queue) == [0, 1]
+    peeked, running = queue.peek(), queue.claim_batch("worker", 9)
+    assert len(peeked) == len(running) == options.get("max_running_per_group", 1)
+    assert queue.ack_batch(running) + len(drain(queue)) == 2
     clock.advance(1)
     assert drain(queue) == [2]
     assert starts(queue, clock, 3) == [1, 2]

@@ -209,14 +209,18 @@ def test_savepoint_rolls_back_independently(store: Any, queue: Any) -> None:
 
 
 def test_timestamps_are_taken_at_the_call(store: Any, queue: Any, clock: ManualClock) -> None:
-    """Contract: C7, X1."""
+    """Contract: C7, Q15, X1."""
+    replaced = queue.enqueue("old", unique_key="k")
     with store.transaction() as tx:
         clock.advance(5)
         job_id = queue.enqueue("x", delay=10, tx=tx)
+        queue.enqueue("new", unique_key="k", on_conflict="replace", delay=10, expires=20, tx=tx)
         clock.advance(7)
 
     job = queue.get_job(job_id)
     assert (job.enqueued_at, job.run_at) == (1005, 1015)
+    job = queue.get_job(replaced)
+    assert (job.run_at, job.expires_at) == (1015, 1025)
 
 
 def test_settlements_have_the_time_of_the_call(store: Any, clock: ManualClock) -> None:
@@ -299,7 +303,7 @@ def test_invalid_tx_is_rejected(open_store: Callable[..., Any], store: Any, queu
 def test_settled_job_is_locked_until_the_transaction_ends(
     store: Any, clock: ManualClock, in_thread: Callable[..., Any]
 ) -> None:
-    """Even after both the lease and the job expire. Contract: X2."""
+    """It counts as running, even after both the lease and the job expire. Contract: X2, L3."""
     queue = store.queue("jobs", max_running_per_group=1)
     queue.enqueue("first", group="a", visibility=10, expires=50)
     queue.enqueue("second", group="a")
@@ -310,6 +314,7 @@ def test_settled_job_is_locked_until_the_transaction_ends(
         clock.advance(60)
         calls = [in_thread(queue.claim_one), in_thread(queue.sweep_expired), in_thread(queue.cancel, job.id)]
         wait(calls, timeout=0.05)
+        assert not calls[0].done() or calls[0].exception() or calls[0].result() is None
 
     outcomes = [call.exception(TIMEOUT) or call.result() for call in calls]
     # Single-writer engines make other writes wait for the transaction.

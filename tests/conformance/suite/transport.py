@@ -307,6 +307,24 @@ def test_parking_also_holds_back_a_redriven_event(transport: Any, store: Any, cl
     assert transport.claim().event == 0
 
 
+@pytest.mark.parametrize("end", ["cancel", "expire"])
+def test_parking_ends_with_its_event(transport: Any, store: Any, clock: ManualClock, end: str) -> None:
+    """A redrive does not bring it back. Contract: T4, L6, D3."""
+    queue = store.queue("events")
+    parked = queue.enqueue("parked", group="a", expires=5)
+    transport.publish("a", "next")
+    assert transport.nack(transport.claim(), delay=60)
+
+    if end == "cancel":
+        assert queue.cancel(parked)
+    else:
+        clock.advance(5)
+        assert queue.sweep_expired() == 1
+        assert queue.redrive([parked]).ids == [parked]
+
+    assert transport.claim().event == ("next" if end == "cancel" else "parked")
+
+
 def test_explain_names_the_event_for_which_a_parked_group_waits(transport: Any, store: Any) -> None:
     """Contract: T4, Q14."""
     publish(transport, "a", "a")

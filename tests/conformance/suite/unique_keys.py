@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from concurrent.futures import wait
 from contextlib import nullcontext
+from functools import partial
 from typing import Any
 
 import pytest
@@ -97,7 +98,7 @@ def test_enqueue_many_deduplicates(queue: Any) -> None:
     assert claimed(queue) == ["old", 2, 3]
 
 
-def test_on_conflict_replace_updates_the_pending_job(queue: Any) -> None:
+def test_on_conflict_replace_updates_the_pending_job(queue: Any, clock: ManualClock) -> None:
     """It gets the new payload and ready time. Contract: Q15."""
     job_id = queue.enqueue("old", unique_key="a", priority=3, delay=60)
 
@@ -106,6 +107,8 @@ def test_on_conflict_replace_updates_the_pending_job(queue: Any) -> None:
     job = queue.get_job(job_id)
     assert (job.payload, job.run_at, job.priority) == ("new", 1005, 3)
     assert queue.stats().pending == 1
+    clock.advance(5)
+    assert claimed(queue) == ["new"]
 
 
 @pytest.mark.parametrize("in_transaction", [False, True])
@@ -247,6 +250,29 @@ def test_transaction_sees_its_own_keys(store: Any, queue: Any) -> None:
     assert claimed(queue) == ["third"]
 
 
+@pytest.mark.parametrize("unique_for", [0, 10, 10.000001])
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_transaction_sees_the_expiry_that_it_has_set(
+    store: Any, queue: Any, clock: ManualClock, is_replaced: bool, unique_for: float
+) -> None:
+    """A job that expires frees its own key, unless `unique_for` holds it. Contract: Q15, X1."""
+    if is_replaced:
+        queue.enqueue_many(JobSpec("old", unique_key=key, unique_for=unique_for) for key in "ab")
+
+    with store.transaction() as tx:
+        enqueue = partial(queue.enqueue, "new", unique_for=unique_for, tx=tx)
+        expiring = enqueue(unique_key="a", expires=10, on_conflict="replace")
+        lasting = enqueue(unique_key="b", on_conflict="replace")
+        clock.advance(9.999999)
+        assert enqueue(unique_key="a") == expiring
+        clock.advance(0.000001)
+        holder = enqueue(unique_key="a")
+        assert enqueue(unique_key="b") == lasting
+
+    assert (holder == expiring) == (unique_for > 10)
+    assert (queue.find_key("a"), queue.find_key("b")) == (holder, lasting)
+
+
 def test_deduplicated_job_is_locked_until_commit(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
     """This ensures that it sees the transaction's writes. Contract: Q15."""
     job_id = queue.enqueue("page 42", unique_key="page-42")
@@ -274,6 +300,7 @@ def test_dead_job_keeps_its_key_and_can_be_redriven(queue: Any, clock: ManualClo
     assert queue.redrive([job_id]).keys_taken == 0
 
     clock.advance(86400)
+    queue.sweep_expired()
     assert queue.enqueue("again", unique_key="k") == queue.claim_one().id == job_id
 
 
