@@ -3,15 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 import rota
-from support.wait import WAIT_TIMEOUT, until
+from support.wait import WAIT_TIMEOUT, not_hanging, until
+
+
+def turn_off_polling(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rota.client._sync.leases.POLL_INTERVAL", WAIT_TIMEOUT)
+    monkeypatch.setattr("rota.client._async.leases.POLL_INTERVAL", WAIT_TIMEOUT)
 
 
 @pytest.mark.parametrize(
@@ -34,8 +42,7 @@ def test_blocked_claim_is_woken(
     store: Any, in_thread: Any, waits: list[Any], change: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Polling is off, so only a wake-up ends the wait."""
-    monkeypatch.setattr("rota.client._sync.leases.POLL_INTERVAL", WAIT_TIMEOUT)
-    monkeypatch.setattr("rota.client._async.leases.POLL_INTERVAL", WAIT_TIMEOUT)
+    turn_off_polling(monkeypatch)
     queue = store.queue("jobs", max_running_per_group=1)
     queue.enqueue("running", group="full")
     queue.enqueue("behind it", group="full")
@@ -65,6 +72,59 @@ def test_blocked_claim_falls_back_to_polling(store: Any, queue: Any, in_thread: 
     queue.enqueue("x")
 
     assert claimed.result(WAIT_TIMEOUT / 2).payload == "x"
+
+
+def test_blocked_claim_is_woken_by_an_ungrouped_release(
+    queue: Any, in_thread: Any, waits: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    turn_off_polling(monkeypatch)
+    queue.enqueue("x")
+    running = queue.claim_one()
+    claimed = in_thread(queue.claim_one, wait=WAIT_TIMEOUT)
+    until(lambda: waits)
+
+    assert running.release()
+
+    assert claimed.result(WAIT_TIMEOUT / 2).id == running.id
+
+
+def test_blocked_claim_sleeps_until_a_job_is_due(open_store: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    turn_off_polling(monkeypatch)
+    queue = open_store("memory://").queue("mail")
+    queue.enqueue("x", delay=0.05)
+
+    with not_hanging(WAIT_TIMEOUT / 2):
+        assert queue.claim_one(wait=WAIT_TIMEOUT).payload == "x"
+
+
+def test_blocked_claim_waits_in_full_without_spinning(open_store: Any, in_thread: Any, waits: list[Any]) -> None:
+    """A job that is not due wakes it once. Contract: C4, X8."""
+    queue, started_at = open_store("memory://").queue("mail"), time.monotonic()
+    claimed = in_thread(queue.claim_one, wait=0.2)
+    until(lambda: waits or claimed.done())
+
+    queue.enqueue("later", delay=3600)
+
+    assert claimed.result(WAIT_TIMEOUT) is None
+    assert time.monotonic() - started_at >= 0.2
+    assert len(waits) <= 5
+
+
+def test_blocked_claim_outlasts_a_lock_unless_its_wait_ends_first(
+    open_store: Any, sqlite_file: Path, in_thread: Any, waits: list[Any]
+) -> None:
+    """Contract: X2, X7."""
+    queue = open_store(f"sqlite:///{sqlite_file}?busy_timeout=0.01").queue("mail")
+    queue.enqueue("x")
+
+    with closing(sqlite3.connect(sqlite_file)) as writer:
+        writer.execute("BEGIN IMMEDIATE")
+        claimed = in_thread(queue.claim_one, wait=WAIT_TIMEOUT)
+        until(lambda: waits or claimed.done())
+        with pytest.raises(rota.EngineBusy):
+            in_thread(queue.claim_one, wait=0.01).result(WAIT_TIMEOUT / 2)
+
+    assert claimed.result(WAIT_TIMEOUT).payload == "x"
 
 
 def test_listener_is_woken(store: Any, in_thread: Any, waits: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:

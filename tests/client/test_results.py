@@ -10,6 +10,7 @@ import pytest
 
 import rota
 from rota.engines.sqlite import datagrams
+from rota.testing import ManualClock
 from support.forks import fork, join
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 
@@ -62,6 +63,32 @@ def test_finishing_a_job_wakes_watchers_in_other_stores(
         until(lambda job_id=job_id: job_id in waits)
 
         finish(other, queue, job)
+
+        assert records.result(WAIT_TIMEOUT)[0].state == "processing"
+
+
+def test_finishing_a_job_wakes_watchers_in_its_own_store(
+    open_store: Callable[..., Any], in_thread: InThread, waits: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That includes a claim that dead-letters the job, and a batch in which a lost lease comes first."""
+    set_polling(monkeypatch, FOREVER)
+    clock = ManualClock()
+    store = open_store(url="memory://", clock=clock.now)  # Moving the clock itself would wake the watcher.
+    queue = store.queue("mail")
+    queue.enqueue("lost")
+    lost = queue.claim_one()
+    assert queue.cancel(lost.id)
+    ways: list[Callable[..., object]] = [
+        lambda store, queue, job: queue.ack_batch([lost, job]),
+        lambda store, queue, job: (clock.advance(3600), queue.claim_one()),
+    ]
+    for finish in WAYS_TO_FINISH + ways:
+        job_id = queue.enqueue("x", max_attempts=1)
+        job = queue.claim_one("worker")
+        records = in_thread(list, queue.watch(job_id))
+        until(lambda job_id=job_id: job_id in waits)
+
+        finish(store, queue, job)
 
         assert records.result(WAIT_TIMEOUT)[0].state == "processing"
 

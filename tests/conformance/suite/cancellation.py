@@ -115,6 +115,22 @@ def test_a_job_that_is_being_cancelled_refuses_duplicates_until_it_finishes(queu
     assert queue.enqueue("y", unique_key="k") == job_id
 
 
+def test_a_request_keeps_the_key_past_the_jobs_expiry(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Cancelling the key's previous holder does not free it. Contract: F16, Q15, X1."""
+    previous = queue.enqueue("expired", unique_key="k", expires=0)
+
+    with store.transaction() as tx:
+        job_id = queue.enqueue("x", unique_key="k", expires=5, tx=tx)
+        assert queue.signal(job_id, "go", 1, tx=tx)
+        assert queue.request_cancel(job_id, tx=tx)
+        clock.advance(5)
+        assert queue.request_cancel(previous, tx=tx)
+        with pytest.raises(rota.DuplicateJob):
+            queue.enqueue("y", unique_key="k", tx=tx)
+
+    assert queue.find_key("k") == job_id
+
+
 def test_a_deletion_frees_the_key_within_its_transaction(store: Any, queue: Any) -> None:
     """Even with `unique_for`. Contract: Q10, Q15, X1."""
     job_id = queue.enqueue("old", unique_key="k", unique_for=60)

@@ -184,7 +184,8 @@ def test_group_rate_combines_with_other_limits(store: Any, clock: ManualClock, o
 
     peeked, running = queue.peek(), queue.claim_batch("worker", 9)
     assert len(peeked) == len(running) == options.get("max_running_per_group", 1)
-    assert queue.ack_batch(running) + len(drain(queue)) == 2
+    queue.ack_batch(running)
+    assert [job.payload for job in running] + drain(queue) == [0, 1]
     clock.advance(1)
     assert drain(queue) == [2]
     assert starts(queue, clock, 3) == [1, 2]

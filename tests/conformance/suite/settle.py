@@ -189,7 +189,7 @@ def test_ack_batch_counts_each_valid_lease_once(queue: Any, clock: ManualClock) 
     assert lost.release()
 
     assert queue.ack_batch([first, first.id, first, second.id, second.id, lost, lost.id, 12345], "worker") == 2
-    assert queue.ack_batch([third.id], "somebody else") == 0
+    assert queue.ack_batch([third.id], "somebody else") == queue.ack_batch([]) == 0
     clock.advance(300.000001)
     assert queue.ack_batch([third, jobs[4].id], "worker") == 0
 
