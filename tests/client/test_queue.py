@@ -116,3 +116,15 @@ def test_options_are_read_from_the_store(store: Any, queue: Any) -> None:
     store.configure("mail", rate="60/m")
 
     assert queue.options().items() >= {("rate", "60/m"), ("ordered", False)}
+
+
+def test_lease_from_another_store_is_invalid(open_store: Any) -> None:
+    """Even if its queue, ID and token are the same. Contract: Q6, Q9."""
+    queue, other = (open_store("memory://").queue("mail") for _ in range(2))
+    assert queue.enqueue("x") == other.enqueue("x")
+    job, foreign = queue.claim_one(), other.claim_one()
+
+    assert queue.ack_batch([foreign]) == 0
+    assert queue.heartbeat_batch([foreign]) == [foreign]
+
+    assert job.ack()

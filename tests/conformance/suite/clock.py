@@ -27,14 +27,34 @@ def test_times_are_whole_microseconds(queue: Any, clock: ManualClock) -> None:
 def test_time_zero_is_a_time_like_any_other(queue: Any, clock: ManualClock) -> None:
     """A test's clock may well start there. Contract: C1, C6."""
     clock.set(0)
-    queue.enqueue_many([JobSpec("done", group="a", keep_done=60), JobSpec("dead", group="a", unique_key="k")])
+    queue.enqueue_many(
+        [JobSpec("done", group="a", keep_done=60), JobSpec("dead", group="a", unique_key="k", unique_for=1)]
+    )
     assert queue.claim_one().ack()
     assert queue.claim_one().fail()
     queue.pause(until=0)
+    assert not queue.stats().paused
+    clock.advance(1)
 
     done, dead = queue.jobs()
     assert (done.done_at, dead.died_at) == (0, 0)
-    assert (queue.groups(), queue.find_key("k"), queue.claim_one(), queue.stats().paused) == ([], None, None, False)
+    assert (queue.groups(), queue.find_key("k"), queue.claim_one()) == ([], None, None)
+
+
+def test_deadlines_can_fall_on_time_zero(open_store: Callable[..., Any]) -> None:
+    """Contract: C1, C4, C6."""
+    clock = ManualClock(-10, autojump=True)
+    store = open_store(clock=clock)
+    queue, transport = store.queue("mail"), store.transport("events")
+    queue.enqueue_many([JobSpec("delayed", delay=10), JobSpec("paused", group="a")])
+    queue.pause("a", until=0)
+    transport.publish("a", "parked")
+    lease = transport.claim()
+    assert lease.heartbeat(10)
+    assert transport.nack(lease, delay=10)
+
+    assert sorted(job.payload for job in queue.claim_batch(n=2, wait=60)) == ["delayed", "paused"]
+    assert (clock.now(), transport.claim()) == (0, None)
 
 
 def test_range_of_a_duration_is_checked_after_rounding(queue: Any) -> None:

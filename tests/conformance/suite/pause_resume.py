@@ -94,6 +94,9 @@ def test_paused_queue_is_due_when_the_pause_ends(queue: Any) -> None:
     assert queue.stats().next_due_at == 1060
     queue.pause()
     assert queue.stats().next_due_at is None
+    queue.pause(until=1002)
+    queue.resume()
+    assert queue.stats().next_due_at == 1005
 
 
 @pytest.mark.parametrize("scope", [(), ("a",)], ids=["queue", "group"])

@@ -192,6 +192,6 @@ def test_headers_must_be_strings(queue: Any) -> None:
 
     assert queue.get_job(queue.enqueue(1, headers=headers)).headers == headers
 
-    for invalid in ({"a": 1}, {"a": None}, ["a"]):
+    for invalid in ({"a": 1}, {"a": None}, ["a"], []):
         with pytest.raises(TypeError, match="headers"):
             queue.enqueue(1, headers=invalid)

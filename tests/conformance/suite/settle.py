@@ -206,6 +206,8 @@ def test_batch_calls_need_a_worker_id_only_for_bare_ids(queue: Any) -> None:
 
     with pytest.raises(TypeError, match=f"bare ID {second.id}.*worker_id="):
         queue.ack_batch([first, second.id])
+    with pytest.raises(TypeError, match=f"got '{second.id}'"):
+        queue.ack_batch([first, str(second.id)], second.worker_id)
     assert queue.ack_batch([first, second]) == 2
 
 

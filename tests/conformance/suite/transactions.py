@@ -38,7 +38,7 @@ def test_writes_become_visible_at_commit(store: Any, queue: Any) -> None:
         assert retried.retry("later", 60, tx=tx)
         assert failed.fail("broken", tx=tx)
         assert released.release(tx=tx)
-        assert queue.ack_batch([batch[0], batch[1].id], "worker", tx=tx) == 2
+        assert queue.ack_batch([batch[0], batch[0].id, batch[1].id], "worker", tx=tx) == 2
         queue.enqueue("new", tx=tx)
         queue.enqueue_many(["new", "new"], tx=tx)
         transport.publish("a", "event", tx=tx)
@@ -368,9 +368,11 @@ def test_one_lost_lease_fails_a_transactional_ack_batch(store: Any, queue: Any) 
     queue.enqueue_many([1, 2, 3])
     first, second, lost = queue.claim_batch("worker", 3)
     assert lost.release()
+    store.queue("other").enqueue(4)
+    foreign = store.queue("other").claim_one("worker")
 
     with store.transaction() as tx:
-        for batch in ([first, second, lost], [first, lost.id], [first.id, second.id, lost.id]):
+        for batch in ([first, second, lost], [first, lost.id], [first.id, second.id, lost.id], [first, foreign]):
             with pytest.raises(LeaseLost):
                 queue.ack_batch(batch, "worker", tx=tx)
 
