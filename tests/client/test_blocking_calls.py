@@ -97,15 +97,18 @@ def test_blocked_claim_sleeps_until_a_job_is_due(open_store: Any, monkeypatch: p
         assert queue.claim_one(wait=WAIT_TIMEOUT).payload == "x"
 
 
-def test_blocked_claim_waits_in_full_without_spinning(open_store: Any, in_thread: Any, waits: list[Any]) -> None:
+def test_blocked_claim_waits_in_full_without_spinning(
+    open_store: Any, in_thread: Any, waits: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A job that is not due wakes it once. Contract: C4, X8."""
+    turn_off_polling(monkeypatch)
     queue, started_at = open_store("memory://").queue("mail"), time.monotonic()
     claimed = in_thread(queue.claim_one, wait=0.2)
     until(lambda: waits or claimed.done())
 
     queue.enqueue("later", delay=3600)
 
-    assert claimed.result(WAIT_TIMEOUT) is None
+    assert claimed.result(WAIT_TIMEOUT / 2) is None
     assert time.monotonic() - started_at >= 0.2
     assert len(waits) <= 5
 

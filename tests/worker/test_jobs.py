@@ -77,6 +77,41 @@ def test_error_after_settlement_is_logged(store: rota.Store, running: Any, caplo
     assert event.exc_info
 
 
+@MEMORY
+def test_refused_ack_is_not_counted_as_done(store: rota.Store, running: Any) -> None:
+    """Contract: Q6, W2."""
+    worker, queue = HandlerApp(store), store.queue("q")
+
+    @worker.handles("q")
+    def handle(job: rota.Job) -> None:
+        assert queue.cancel(job.id)
+        assert not job.ack()
+
+    queue.enqueue("x")
+    running(worker)
+
+    assert until(lambda: counts(worker)) == {"lost": 1}
+
+
+@MEMORY
+def test_worker_settles_a_job_whose_own_ack_raised(store: rota.Store, running: Any) -> None:
+    """The transaction commits, but without the ack. Contract: X3."""
+    worker, queue = HandlerApp(store), store.queue("q")
+
+    @worker.handles("q")
+    def handle(job: rota.Job) -> None:
+        with store.transaction() as tx, pytest.raises(rota.LeaseLost):
+            queue.ack_batch([job, lost], tx=tx)
+
+    cancelled, job_id = queue.enqueue_many(["cancelled", "x"])
+    lost = queue.claim_one()
+    assert queue.cancel(cancelled)
+    running(worker)
+
+    assert until(lambda: counts(worker)) == {"acked": 1}
+    assert queue.get_job(job_id) is None
+
+
 @pytest.mark.usefixtures("frequent_renewals")
 @MEMORY
 def test_heartbeat_during_an_ack_does_not_report_a_lost_lease(
