@@ -263,6 +263,28 @@ def test_claim_of_a_redriven_event_ends_an_expired_lease(transport: Any, store: 
     assert not transport.ack(old)
 
 
+def test_late_settlement_in_a_transaction_holds_back_a_redriven_event(
+    transport: Any, store: Any, clock: ManualClock, in_thread: Callable[..., Any]
+) -> None:
+    """Contract: T3, T4, X2."""
+    publish(transport, *"aa")
+    dead = transport.claim()
+    assert dead.job.fail()
+    late = transport.claim("worker", 10)
+    clock.advance(11)
+    store.queue("events").redrive([dead.seq])
+    assert transport.claim(min_priority=99) is None  # This notices the expired lease.
+
+    with store.transaction() as tx:
+        assert transport.nack(late, delay=10, tx=tx)
+        claim = in_thread(transport.claim)
+        wait([claim], timeout=0.5)  # Single-writer engines make it wait for the commit, which parks the group.
+
+    assert claim.result(TIMEOUT) is None
+    clock.advance(11)
+    assert transport.claim().seq == dead.seq
+
+
 def test_expired_lease_ends_when_its_event_expires(transport: Any, store: Any, clock: ManualClock) -> None:
     """Swept or not. Contract: T3."""
     queue = store.queue("events")
