@@ -64,8 +64,6 @@ class Checker:
             return None
         if step.call in ("transaction", "savepoint"):
             return getattr(self, f"play_{step.call}")(*step.arguments, **step.options)
-        if step.call == "request_cancel" and self.is_failed_by_transaction(*step.arguments):
-            return None  # Engines that stage their writes take such a job for finished.
         expected = outcome(self.expected, step)
         actual = outcome(self.actual, step)
         if expected != actual:
@@ -107,10 +105,6 @@ class Checker:
             self.play(step)
         for transaction in transactions:
             (transaction.rollback_to if rollback else transaction.release)(name)
-
-    def is_failed_by_transaction(self, label: int) -> bool:
-        job_id, transaction = self.expected.id_of(label), self.expected.transaction
-        return transaction is not None and self.model.is_dead(job_id) and not transaction.copies[0].is_dead(job_id)
 
     def check_poll(self) -> None:
         """Check that a poll never misses work. False positives are allowed (X7)."""

@@ -267,3 +267,16 @@ def test_key_of_an_expired_workflow_that_a_transaction_cancels(queue: Checker, o
         queue.sweep()
 
     queue.transaction(Step("request_cancel", (1,), {}), Step("enqueue", (3,), {"unique_key": "key"}))
+
+
+def test_job_that_starts_to_wait_in_a_transaction_cannot_be_replaced(queue: Checker) -> None:
+    """Q15, F11: the record of the wait is a checkpoint."""
+    queue.enqueue(1, unique_key="k", unique_for=0)
+    queue.claim("worker")
+
+    queue.transaction(
+        Step("settle", ({"outcome": "release", "job": 1, "wake_on": "signal:go"},)),
+        Step("enqueue", (2,), {"unique_key": "k", "on_conflict": "replace"}),
+    )
+
+    assert queue.peek(1)[0].payload == '"payload 1"'

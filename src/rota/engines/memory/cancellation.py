@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from rota.engines.memory import admin
-from rota.engines.memory.models import Job
+from contextlib import suppress
+
+from rota.engines.memory import admin, enqueue
+from rota.engines.memory.models import Job, Resource
 from rota.engines.memory.state import QueueState
 from rota.engines.memory.writes import JobVersion, WriteSet
+from rota.errors import EngineBusy
 from rota.model import rules
 from rota.model.checkpoints import CANCEL, NO_VALUE, STARTED
 from rota.model.rows import CheckpointRow
@@ -35,13 +38,13 @@ def _stage(
     writes: WriteSet, queue: QueueState, job: Job, *, force: bool = False, is_child: bool = False
 ) -> rules.CancelAction | None:
     version = writes.read_job(queue, job)
-    if version.is_deleted or (version.is_finished and job.finished_at is None):  # This transaction has ended it.
+    if version.is_deleted or version.is_acked or job.state == "done":
         return None
     action = rules.cancel_action(
-        job.state if version.is_finished else "pending",
+        "dead" if version.is_finished else "pending",
         is_running=version.claim is not None and not rules.is_lease_expired(version.claim.claim_expires_at, queue.now),
-        has_started=not force and writes.has_signal(queue, job.id, STARTED),
-        has_cancel_request=writes.has_signal(queue, job.id, CANCEL),
+        has_started=not force and writes.has_checkpoint(queue, job.id, STARTED),
+        has_cancel_request=writes.has_checkpoint(queue, job.id, CANCEL),
         is_child=is_child and not force,
     )
     if action in (None, "keep"):
@@ -53,7 +56,9 @@ def _stage(
         writes.defer(admin.delete, writes.store, queue, [job])
     else:
         writes.write_job(queue, job, version if action == "notify" else JobVersion(None))
-        writes.write_signal(queue, job.id, CANCEL)
+        writes.write_checkpoint(queue, job.id, CANCEL, NO_VALUE)
+        writes.versions["expiry", queue.name, job.id] = None
+        writes.versions["refund", queue.name, job.id] = True
         writes.defer(_store_cancel_request, queue, job, action, queue.now)
     return action
 
@@ -63,10 +68,15 @@ def _stage_key(writes: WriteSet, queue: QueueState, job: Job, key: str, *, is_re
 
     A redrive takes any free key. An expired job only keeps one that no other job has taken in the meantime.
     """
+    resource: Resource = "unique key", queue.name, key
     has_kept_key = key in queue.unique_keys and queue.unique_keys[key].job_id == job.id
-    holds_key = has_kept_key or (is_redrive and queue.key_holder(key) is None)
-    if writes.read(("unique key", queue.name, key), None) is None and holds_key:
-        writes.versions["unique key", queue.name, key] = job
+    if writes.read(resource, None) is None and has_kept_key:
+        writes.versions[resource] = job
+    elif is_redrive:
+        with suppress(EngineBusy):  # A holder that another transaction has locked still has the key.
+            holder_id, _ = enqueue.find_holder(writes, queue, key)
+            if holder_id is None:
+                writes.versions[resource] = job
 
 
 def _store_cancel_request(queue: QueueState, job: Job, action: rules.CancelAction | None, at: int) -> None:

@@ -11,7 +11,7 @@ from rota.model.rates import Rate
 from rota.model.rows import Claim, JobOptions, JobRow, NewJob, Reason, State, When, convert
 
 SortKey = tuple[int, ...]
-Resource = tuple[Literal["job", "expiry", "unique key", "schedule", "signal"], str, int | str]
+Resource = tuple[Literal["job", "expiry", "refund", "checkpoints", "unique key", "schedule"], str, int | str]
 """Something that a transaction can lock: its kind, its queue (empty for a schedule), and its ID or name."""
 Category = Literal["due", "scheduled", "retrying", "processing", "done", "dead"]
 """A job's state, with "pending" subdivided for listing and counting."""

@@ -14,7 +14,7 @@ from rota.engines.protocol import QueueEngine
 
 
 class MemoryTransaction:
-    """The in-memory `EngineTransaction`. Its queries see committed data.
+    """The in-memory `EngineTransaction`. Its queries see committed data, except for `checkpoint_values`.
 
     Savepoints are strictly nested, so their names are not needed.
     """

@@ -14,6 +14,7 @@ from typing import Any, TypeVar, TypeVarTuple
 from rota.engines.memory.models import Job, Resource
 from rota.engines.memory.state import QueueState, StoreState
 from rota.errors import EngineBusy
+from rota.model import rules
 from rota.model.rows import Claim
 
 T = TypeVar("T")
@@ -74,13 +75,26 @@ class WriteSet:
         """Stage a new version of a job."""
         self.versions["job", queue.name, job.id] = version
 
-    def has_signal(self, queue: QueueState, job_id: int, name: str) -> bool:
-        """Return whether a job has a checkpoint, counting those that `write_signal` has recorded."""
-        return self.read(("signal", queue.name, f"{job_id} {name}"), name in queue.checkpoints.get(job_id, ()))
+    def is_exhausted(self, queue: QueueState, job: Job) -> bool:
+        """Return whether a job has used all of its attempts, and no refund is staged."""
+        return job.is_exhausted and not self.read(("refund", queue.name, job.id), False)
 
-    def write_signal(self, queue: QueueState, job_id: int, name: str) -> None:
+    def is_expired(self, queue: QueueState, job: Job) -> bool:
+        """Return whether a job has expired, after any staged change to its expiry."""
+        return rules.is_expired(self.read(("expiry", queue.name, job.id), job.expires_at), queue.now)
+
+    def new_checkpoints(self, queue_name: str, job_id: int) -> dict[str, str]:
+        """Return the values of a job's staged checkpoints by name. Unlike `read`, this ignores others' locks."""
+        staged: dict[str, str] = self.versions.get(("checkpoints", queue_name, job_id), {})
+        return self.parent.new_checkpoints(queue_name, job_id) if self.parent and not staged else staged
+
+    def has_checkpoint(self, queue: QueueState, job_id: int, name: str) -> bool:
+        """Return whether a job has a checkpoint, committed or staged."""
+        return name in queue.checkpoints.get(job_id, ()) or name in self.new_checkpoints(queue.name, job_id)
+
+    def write_checkpoint(self, queue: QueueState, job_id: int, name: str, value: str) -> None:
         """Record that a checkpoint has been staged."""
-        self.versions["signal", queue.name, f"{job_id} {name}"] = True
+        self.versions["checkpoints", queue.name, job_id] = self.new_checkpoints(queue.name, job_id) | {name: value}
 
     def commit(self) -> None:
         """Merge the changes into the parent, or apply them if there is none."""

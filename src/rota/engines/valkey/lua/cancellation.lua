@@ -1,26 +1,30 @@
 -- Deleting a job, or asking it to stop.
 
 -- Returns what cancelling does to a job, or false if it stays finished. This mirrors rules.cancel_action.
--- `is_starting` means that the calling transaction has marked the job as a workflow, and has not committed yet.
-local function decide(queue, job, force, is_child, is_starting)
+-- "staged" has what the calling transaction has done to the job and not committed yet:
+-- {state? ('pending' or 'dead'), deadline?, has_started, has_request}.
+local function decide(queue, job, force, is_child, staged)
     if not job or job.state == DONE then
         return false
     end
-    local has_started = not force and (is_starting or checkpoints.has_started(queue, job))
-    local is_running = job.state == PROCESSING and job.holds_slot and job.deadline >= now
-    if jobs.is_dead(job) then
-        return has_started and not checkpoints.has_cancel_request(queue, job) and 'redrive'
+    staged = staged or {}
+    local has_started = not force and (staged.has_started or checkpoints.has_started(queue, job))
+    local has_request = staged.has_request or checkpoints.has_cancel_request(queue, job)
+    local is_running = not staged.state and job.state == PROCESSING and job.holds_slot
+        and (staged.deadline or job.deadline) >= now
+    if staged.state == 'dead' or not staged.state and jobs.is_dead(job) then
+        return has_started and not has_request and 'redrive'
     elseif force or not has_started and not (is_child and is_running) then
         return 'delete'
-    elseif checkpoints.has_cancel_request(queue, job) then
+    elseif has_request then
         return 'keep'
     end
     return is_running and 'notify' or 'restart'
 end
 
 -- Like decide(), but aborts the call if a transaction has locked what the action changes.
-local function prepare(queue, job, force, is_child, is_starting)
-    local action = decide(queue, job, force, is_child, is_starting)
+local function prepare(queue, job, force, is_child, staged)
+    local action = decide(queue, job, force, is_child, staged)
     if action then
         locks.check_job(queue, job)
     end
@@ -64,17 +68,20 @@ function api.request_cancel(queue, request)
     return action and true
 end
 
--- Locks the job that a transaction cancels. Returns the time, the action, the name of the lock, and the unique key that
--- the job will hold.
--- Request: id, force, is_child, is_starting
+-- Locks the job that a transaction cancels. Returns the time, the action, the name of the lock, and the state of the
+-- job's unique key.
+-- Request: id, force, is_child, staged
 function api.prepare_cancel(queue, request)
     local job = jobs.find(queue, request.id)
-    local action = prepare(queue, job, request.force, request.is_child, request.is_starting)
+    local action = prepare(queue, job, request.force, request.is_child, request.staged)
     local key = action and job.unique_key or false
-    -- A redrive takes any free key. An expired job only keeps one that no other job has taken in the meantime.
-    local record = key and unique.get(queue, key)
-    local holds_key = record and record.id == job.id or key and action == 'redrive' and not unique.holder(queue, key)
-    return {now, action, action and locks.lock_job(queue, job), holds_key and key}
+    local key_state = key and util.named_reply({
+        key = key,
+        key_until = job.key_until,
+        is_kept = (unique.get(queue, key) or {}).id == job.id,  -- No other job has taken it, although it may be free.
+        holder = unique.describe_holder(queue, key),
+    })
+    return {now, action, action and locks.lock_job(queue, job), key_state}
 end
 
 -- Applies a transaction's request. Its earlier entries may have changed the job.

@@ -1,8 +1,8 @@
 -- Transactions. The client locks what it depends on and logs its changes, then commit applies the log in one call.
 -- Every request here also has "transaction", the transaction's ID.
 
--- Validates leases and locks their jobs. Returns the time, and the name of each lock or false for a lost lease. With
--- "strict", nothing is locked unless all leases are valid.
+-- Validates leases and locks their jobs. Returns the time, and for each lease {the name of its lock, whether it is the
+-- job's last attempt}, or false if it is lost. With "strict", nothing is locked unless all leases are valid.
 -- Request: ids, tokens, deadlines (for each lease, the result of its renewal in this transaction, or false), strict,
 -- is_renewal
 function api.lock_leases(queue, request)
@@ -16,7 +16,9 @@ function api.lock_leases(queue, request)
             return {now, util.map(leased, function() return false end)}
         end
     end
-    return {now, util.map(leased, function(job) return job and locks.lock_job(queue, job) end)}
+    return {now, util.map(leased, function(job)
+        return job and {locks.lock_job(queue, job), jobs.attempts_left(job) <= 0}
+    end)}
 end
 
 -- Locks the job that a signal is for. Returns the time, and the name of the lock or false if the job cannot accept it.
@@ -26,27 +28,14 @@ function api.prepare_signal(queue, request)
     return {now, job and locks.lock_job(queue, job)}
 end
 
-local function find_holder(queue, key)
-    local id = unique.holder(queue, key)
-    return id, id and jobs.find(queue, id)
-end
-
--- Reserves a free key. If a pending job holds it, locks that job, so that it cannot run before the commit.
+-- Reserves a free key. If a pending job holds it, locks that job, so that it cannot run before the commit. Returns the
+-- holder and the name of the lock, either of which may be false.
 local function reserve_key(queue, key)
-    local id, job = find_holder(queue, key)
-    if not id then
-        return util.named_reply({lock = locks.lock_key(queue, key)})
+    local holder, job = unique.describe_holder(queue, key)
+    if not holder then
+        return {false, locks.lock_key(queue, key)}
     end
-    local is_waiting = enqueue.is_waiting(job)
-    return util.named_reply({
-        holder = id,
-        name = job and job.options.name or false,
-        is_waiting = is_waiting,
-        is_cancelling = enqueue.is_cancelling(queue, job),
-        allows_replace = job and enqueue.allows_replace(job),
-        key_until = unique.get(queue, key).ends_at,
-        lock = is_waiting and locks.lock_job(queue, job),
-    })
+    return {holder, enqueue.is_waiting(job) and locks.lock_job(queue, job)}
 end
 
 -- Allocates IDs and reserves unique keys. Returns the time, the first ID, the step between IDs, and each key's state.
@@ -60,7 +49,8 @@ function api.prepare_enqueue(queue, request)
     timers.run(queue)
     for _, key in ipairs(request.keys) do
         locks.check_key(queue, key)
-        local _, job = find_holder(queue, key)
+        local id = unique.holder(queue, key)
+        local job = id and jobs.find(queue, id)
         if enqueue.is_waiting(job) then
             locks.check_job(queue, job)
         end
