@@ -19,14 +19,18 @@ def store(open_store: Any, url: str, clock: ManualClock) -> Any:
     return open_store(url=url, clock=clock)
 
 
-def test_job_cannot_be_settled_through_another_queue_or_store(open_store: Any, store: Any, queue: Any) -> None:
+def test_job_cannot_be_settled_through_another_queue_or_store(
+    open_store: Any, engine: str, store: Any, queue: Any
+) -> None:
+    """Even if the jobs have the same queue, ID and token, as they do in two memory stores. Contract: Q6, Q9."""
     other = open_store(url="memory://").queue("mail")
     queue.enqueue("own")
     other.enqueue("foreign")
     job, foreign = queue.claim_one("worker"), other.claim_one("worker")
+    assert engine != "memory" or (job.id, job.claim.token) == (foreign.id, foreign.claim.token)
 
     assert store.queue("other").ack_batch([job]) == 0
-    assert queue.ack_batch([foreign], "worker") == 0
+    assert queue.ack_batch([foreign]) == queue.ack_batch([foreign], "worker") == 0
     assert [lost.payload for lost in queue.heartbeat_batch([foreign, job])] == ["foreign"]
     assert store.queue("mail").ack_batch([job]) == 1
 
@@ -116,15 +120,3 @@ def test_options_are_read_from_the_store(store: Any, queue: Any) -> None:
     store.configure("mail", rate="60/m")
 
     assert queue.options().items() >= {("rate", "60/m"), ("ordered", False)}
-
-
-def test_lease_from_another_store_is_invalid(open_store: Any) -> None:
-    """Even if its queue, ID and token are the same. Contract: Q6, Q9."""
-    queue, other = (open_store("memory://").queue("mail") for _ in range(2))
-    assert queue.enqueue("x") == other.enqueue("x")
-    job, foreign = queue.claim_one(), other.claim_one()
-
-    assert queue.ack_batch([foreign]) == 0
-    assert queue.heartbeat_batch([foreign]) == [foreign]
-
-    assert job.ack()

@@ -192,6 +192,7 @@ def test_a_consumer_fails_an_undecodable_payload(page: str, name: str, tmp_path:
             assert consumer.poll() is None
 
     assert (dead.attempts, "PayloadError" in dead.last_error) == (1, True)
+    assert f" {dead.id} cannot be decoded" in (tmp_path / "log").read_text()
 
 
 @pytest.mark.parametrize(

@@ -59,12 +59,11 @@ def test_server_with_only_snapshots_is_refused_once_it_has_loaded(caplog: pytest
         app = rota.App(server.url().replace("snapshot", "full"))
         app.handler("mail")(lambda job: None)
 
-        with (  # noqa: PT012
-            pytest.raises(rota.EngineUnavailable, match="snapshots only") as caught,
-            waiting_worker(app, caplog, "still loading") as worker,
-        ):
+        with waiting_worker(app, caplog, "still loading") as worker:
             server.finish_loading()
             worker.join()
+            with pytest.raises(rota.EngineUnavailable, match="snapshots only") as caught:
+                worker.stop()
 
     assert caught.value.permanent
 

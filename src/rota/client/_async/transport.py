@@ -202,7 +202,8 @@ class AsyncStoredTransport(AsyncTransport[T]):
         """Remove a handled event and unblock its group.
 
         Args:
-            lease: The event's lease. An expired lease still works until its group is claimed again.
+            lease: The event's lease. An expired lease still works until its group is claimed again, or the event
+                expires or is dead-lettered.
             tx: A store transaction or your own database connection to commit with.
 
         Returns:
@@ -237,7 +238,8 @@ class AsyncStoredTransport(AsyncTransport[T]):
         which backs off and records the error.
 
         Args:
-            lease: The event's lease. An expired lease still works until its group is claimed again.
+            lease: The event's lease. An expired lease still works until its group is claimed again, or the event
+                expires or is dead-lettered.
             delay: Seconds to hold back the whole group.
             tx: A store transaction or your own database connection to commit with.
 
