@@ -37,9 +37,10 @@ def elsewhere() -> Iterator[Callable[..., Any]]:
         yield lambda call, *args, **options: thread.submit(call, *args, **options).result(WAIT_TIMEOUT)
 
 
-def abandon_second_event(events: Any, clock: ManualClock) -> tuple[int, Any]:
+def abandon_second_event(events: Any, clock: ManualClock, priority: int = 0) -> tuple[int, Any]:
     """Return the `seq` of a dead event, and an expired lease on the next one of its group."""
-    first, _ = events.publish_many([("ada", "first"), ("ada", "second")])
+    first = events.publish("ada", "first", priority)
+    events.publish("ada", "second")
     assert events.claim().job.fail()
     lease = events.claim(visibility=10)
     clock.advance(11)
@@ -80,8 +81,8 @@ def test_late_settlement_holds_only_its_group(
         "pause": lambda: queue.pause("ada"),
         "resume": lambda: queue.resume("ada"),
     }
-    for outcome in ("ack", "nack", "retry", "release", "fail", "rollback"):
-        first, lease = abandon_second_event(events, clock)
+    for priority, outcome in enumerate(["ack", "nack", "retry", "release", "fail", "rollback"], -2):
+        first, lease = abandon_second_event(events, clock, priority)
         for name in before.split():
             steps[name]()
 
@@ -138,6 +139,20 @@ def test_latest_of_several_expired_leases_holds_the_group(
         assert elsewhere(events.claim) is None
 
     assert drain(events) == ["first", "third"]
+
+
+def test_refused_ack_does_not_hold_the_group(
+    store: rota.Store, clock: ManualClock, elsewhere: Callable[..., Any]
+) -> None:
+    events = store.transport("events")
+    first, lease = abandon_second_event(events, clock)
+    store.queue("events").redrive([first])
+    assert events.nack(events.claim())
+
+    with store.transaction() as tx:
+        with pytest.raises(rota.LeaseLost):
+            events.ack(lease, tx=tx)
+        assert elsewhere(events.claim).event == "first"
 
 
 def test_snapshot_from_before_the_next_claim_cannot_settle(warm_postgres_url: str, clock: ManualClock) -> None:

@@ -287,6 +287,21 @@ def test_a_listener_reads_only_new_notifications(engine: Any, postgres_url: str)
     assert cost(engine, lambda: read(snapshot), INDEX_ENTRIES, 1) < 10
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("long_transaction")
+def test_claim_skips_the_earlier_expired_leases_of_its_group(engine: Any, clock: ManualClock) -> None:
+    """Contract: C8, T3."""
+    queue = engine.queue("events", {"transport": True})
+    queue.enqueue([JOB._replace(group="ada")] * 50)
+
+    def redeliver() -> None:
+        claim(queue)
+        clock.advance(3_600)
+        settle(queue, claim(queue))
+
+    assert 0 < cost(engine, redeliver, INDEX_ENTRIES + " WHERE indexrelname = 'jobs_overtaken'", 50) < 5
+
+
 def test_empty_groups_are_deleted_without_a_sweep(engine: Any, clock: ManualClock, postgres_url: str) -> None:
     """Contract: L8."""
     queue = engine.queue("events", {"transport": True})

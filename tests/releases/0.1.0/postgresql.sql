@@ -585,7 +585,7 @@ CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigi
 $$;
 CREATE FUNCTION rota._next_timer(p_queue text, p_since bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._notify_waiters(p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
-CREATE FUNCTION rota._overtaken_row(p_group_key text) RETURNS tid LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._overtaken_row(p_head_priority integer, p_head_key numeric) RETURNS tid LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._park(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint, p_only_extend boolean DEFAULT false) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._pause_json(p_now bigint, p_queue text, p_group text) RETURNS text LANGUAGE plpgsql STABLE AS '';
@@ -1034,7 +1034,7 @@ INSERT INTO rota.jobs VALUES (98, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (99, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000099, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",0]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '2bbf9e78bf08910b', '2027-01-03 02:02:34.884474+00', false, '2027-01-03 02:02:34.696588+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, 'b779b307da165ce7', '2027-01-03 02:20:00.233064+00', false, '2027-01-03 02:20:00.111188+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 81 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
@@ -1203,7 +1203,7 @@ CREATE INDEX jobs_by_stage ON rota.jobs USING btree (queue, stage, sort_key) WHE
 CREATE INDEX jobs_delayed_in_group ON rota.jobs USING btree (queue, run_at) WHERE ((stage = 'blocked'::text) AND (run_at > enqueued_at));
 CREATE INDEX jobs_expiring ON rota.jobs USING btree (queue, rota.sort_key(0, expires_at, id)) WHERE ((expires_at IS NOT NULL) AND (stage <> ALL (ARRAY['running'::text, 'parked'::text, 'expired'::text])));
 CREATE INDEX jobs_lease_expired ON rota.jobs USING btree (queue, claimed_at) WHERE ((worker_id IS NOT NULL) AND (stage <> 'running'::text));
-CREATE INDEX jobs_overtaken ON rota.jobs USING btree (group_key, token) WHERE ((worker_id IS NOT NULL) AND (stage = 'blocked'::text));
+CREATE INDEX jobs_overtaken ON rota.jobs USING btree (token) WHERE ((worker_id IS NOT NULL) AND (stage = 'blocked'::text));
 CREATE INDEX jobs_retrying ON rota.jobs USING btree (queue, id) WHERE ((worker_id IS NULL) AND (attempts > 0));
 CREATE INDEX notifications_by_age ON rota.notifications USING btree (sent_at);
 CREATE INDEX notifications_by_transaction ON rota.notifications USING btree (channel, xid);
