@@ -19,6 +19,7 @@ def store(open_store: Any, url: str, clock: ManualClock) -> Any:
     return open_store(url=url, clock=clock)
 
 
+@pytest.mark.parametrize("engine", ["memory", "sqlite", "postgresql", "valkey"])
 def test_job_cannot_be_settled_through_another_queue_or_store(
     open_store: Any, engine: str, store: Any, queue: Any
 ) -> None:
