@@ -285,6 +285,19 @@ def test_late_settlement_in_a_transaction_holds_back_a_redriven_event(
     assert transport.claim().seq == dead.seq
 
 
+@pytest.mark.parametrize("seconds", [5, 10])
+def test_explain_names_the_released_event_that_parks_a_group(
+    transport: Any, store: Any, clock: ManualClock, seconds: int
+) -> None:
+    """Even once it has expired, and at the very end of its delay. Contract: Q14, T4."""
+    queue = store.queue("events")
+    parked, behind = queue.enqueue("x", group="a", expires=5), queue.enqueue("y", group="a")
+    assert transport.claim().job.release(delay=10)
+    clock.advance(seconds)
+
+    assert queue.explain(behind).jobs == (parked,)
+
+
 def test_expired_lease_ends_when_its_event_expires(transport: Any, store: Any, clock: ManualClock) -> None:
     """Swept or not. Contract: T3."""
     queue = store.queue("events")
