@@ -81,6 +81,7 @@ def test_late_settlement_holds_only_its_group(
         "pause": lambda: queue.pause("ada"),
         "resume": lambda: queue.resume("ada"),
     }
+    # The priority varies because PostgreSQL reads the lease's token from a sort key that includes it.
     for priority, outcome in enumerate(["ack", "nack", "retry", "release", "fail", "rollback"], -2):
         first, lease = abandon_second_event(events, clock, priority)
         for name in before.split():

@@ -130,7 +130,7 @@ class Checker:
             job = jobs[self.expected.calls % len(jobs)]
             label = self.expected.labels[job.id]
             explanation = explain(self.actual.queue.explain_input(self.actual.ids[label], None))
-            # Q14 lets it report a parked event as ready one microsecond early.
+            # Q14 lets `explain` report a parked event as ready one microsecond early.
             if (explanation.kind == "ready") != (job in self.model.ready()) and job.parked_until != self.clock():
                 raise Difference(f"explain({label}): {explanation}")
 

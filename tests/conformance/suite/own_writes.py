@@ -17,7 +17,10 @@ CHILD = {"headers": {PARENT_HEADER: "1"}, "max_attempts": 2}
 
 
 class KeyedJob:
-    """A job with a unique key, in a queue of its own, and the calls that can be made on the two."""
+    """A job with a unique key, in a queue of its own, and the calls that can be made on the job or its key.
+
+    A signal makes the job count as a workflow, which a cancellation asks to stop instead of deleting it.
+    """
 
     def __init__(self, store: Any, clock: ManualClock, queue_name: str, options: dict[str, Any]) -> None:
         self.store, self.clock, self.queue = store, clock, store.queue(queue_name, visibility=10, max_attempts=1)
@@ -30,7 +33,7 @@ class KeyedJob:
             self.lease = queue.claim_one() or self.lease
             return None
         calls: dict[str, Callable[[], Any]] = {
-            "wait": lambda: self.clock.advance(11),
+            "advance": lambda: self.clock.advance(11),
             "enqueue": lambda: self._enqueue("return", tx),
             "replace": lambda: self._enqueue("replace", tx),
             "signal": lambda: queue.signal(self.id, "go", 1, tx=tx),
@@ -80,12 +83,12 @@ class KeyedJob:
         ({}, "signal cancel claim", "cancel retry enqueue", "another job"),
         # A child without steps is spared only while it runs, and then takes no signals.
         (CHILD, "claim", "retry cancel cancel", False),
-        (CHILD, "claim", "heartbeat wait cancel ack", True),
+        (CHILD, "claim", "heartbeat advance cancel ack", True),
         (CHILD, "claim", "cancel signal", False),
         # A job that is being cancelled holds its key until it finishes.
         ({}, "claim signal", "cancel ack enqueue", "another job"),
         ({"unique_for": 60}, "claim signal", "cancel ack enqueue", "same job"),
-        ({}, "signal cancel claim wait", "cancel enqueue", "another job"),
+        ({}, "signal cancel claim advance", "cancel enqueue", "another job"),
         # A dead workflow is redriven by its first request, and takes its key back if that is free.
         ({}, "claim signal", "fail cancel", True),
         ({}, "claim signal", "cancel fail cancel", False),
@@ -93,10 +96,10 @@ class KeyedJob:
         ({}, "claim signal", "fail enqueue cancel enqueue", "another job"),
         ({}, "claim signal fail enqueue claim", "ack cancel enqueue", "refused"),
         # A key is free once its job cannot run again.
-        ({}, "claim wait", "signal enqueue", "another job"),
-        ({}, "claim", "heartbeat wait enqueue", "same job"),
-        ({"expires": 5}, "", "replace wait enqueue", "same job"),
-        ({"expires": 5, "unique_for": 60}, "claim heartbeat wait", "release replace", "refused"),
+        ({}, "claim advance", "signal enqueue", "another job"),
+        ({}, "claim", "heartbeat advance enqueue", "same job"),
+        ({"expires": 5}, "", "replace advance enqueue", "same job"),
+        ({"expires": 5, "unique_for": 60}, "claim heartbeat advance", "release replace", "refused"),
     ],
 )
 def test_transaction_sees_its_own_writes(
@@ -114,7 +117,7 @@ def test_random_calls_have_the_same_results_in_a_transaction(rota_url: str, cloc
     """Contract: X1, Q15, F11, F16."""
     rng = random.Random(seed)
     names = ["enqueue", "replace", "signal", "cancel"] * 2
-    names += ["wait", "delete", "ack", "fail", "retry", "release", "heartbeat"]
+    names += ["advance", "delete", "ack", "fail", "retry", "release", "heartbeat"]
     with rota.open(rota_url, clock=clock) as store, rota.open("memory://?codec=json", clock=clock) as oracle:
         for number in range(30):
             options = rng.choice([{}, CHILD]) | rng.choice([{}, {"expires": 5}]) | rng.choice([{}, {"unique_for": 20}])
@@ -132,7 +135,7 @@ def test_transaction_sees_its_own_checkpoint(rota_url: str, clock: ManualClock, 
     with rota.open(rota_url, clock=clock) as store:
         job = KeyedJob(store, clock, "mail", {"max_attempts": max_attempts})
         for _ in range(max_attempts):
-            job.call("wait")
+            job.call("advance")
             job.call("claim")
 
         with store.transaction() as tx:

@@ -203,7 +203,7 @@ class AsyncStoredTransport(AsyncTransport[T]):
 
         Args:
             lease: The event's lease. An expired lease still works until its group is claimed again, or the event
-                expires or is dead-lettered.
+                itself expires or is dead-lettered.
             tx: A store transaction or your own database connection to commit with.
 
         Returns:
@@ -239,7 +239,7 @@ class AsyncStoredTransport(AsyncTransport[T]):
 
         Args:
             lease: The event's lease. An expired lease still works until its group is claimed again, or the event
-                expires or is dead-lettered.
+                itself expires or is dead-lettered.
             delay: Seconds to hold back the whole group.
             tx: A store transaction or your own database connection to commit with.
 

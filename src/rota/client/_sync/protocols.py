@@ -163,8 +163,8 @@ class Transport(Protocol[T]):
         """Remove a handled event and unblock its group.
 
         Args:
-            lease: The event's lease. An expired lease still works until its group is claimed again, or the event
-                expires or is dead-lettered.
+            lease: The event's lease. An expired lease still works until its group is claimed again or, in a store,
+                the event itself expires or is dead-lettered.
 
         Returns:
             True, or False if the lease is no longer valid, in which case nothing changes.
@@ -189,8 +189,8 @@ class Transport(Protocol[T]):
         all of a stored transport's `max_attempts`.
 
         Args:
-            lease: The event's lease. An expired lease still works until its group is claimed again, or the event
-                expires or is dead-lettered.
+            lease: The event's lease. An expired lease still works until its group is claimed again or, in a store,
+                the event itself expires or is dead-lettered.
             delay: Seconds to hold back the whole group.
 
         Returns:

@@ -204,7 +204,7 @@ class StoredTransport(Transport[T]):
 
         Args:
             lease: The event's lease. An expired lease still works until its group is claimed again, or the event
-                expires or is dead-lettered.
+                itself expires or is dead-lettered.
             tx: A store transaction or your own database connection to commit with.
 
         Returns:
@@ -240,7 +240,7 @@ class StoredTransport(Transport[T]):
 
         Args:
             lease: The event's lease. An expired lease still works until its group is claimed again, or the event
-                expires or is dead-lettered.
+                itself expires or is dead-lettered.
             delay: Seconds to hold back the whole group.
             tx: A store transaction or your own database connection to commit with.
 

@@ -2,21 +2,21 @@
 
 -- Returns what cancelling does to a job, or false if it stays finished. This mirrors rules.cancel_action.
 -- "staged" has what the calling transaction has done to the job and not committed yet:
--- {state? ('pending' or 'dead'), deadline?, has_started, has_request}.
+-- {state? ('pending' or 'dead'), deadline?, has_started, has_cancel_request}.
 local function decide(queue, job, force, is_child, staged)
     if not job or job.state == DONE then
         return false
     end
     staged = staged or {}
     local has_started = not force and (staged.has_started or checkpoints.has_started(queue, job))
-    local has_request = staged.has_request or checkpoints.has_cancel_request(queue, job)
+    local has_cancel_request = staged.has_cancel_request or checkpoints.has_cancel_request(queue, job)
     local is_running = not staged.state and job.state == PROCESSING and job.holds_slot
         and (staged.deadline or job.deadline) >= now
     if staged.state == 'dead' or not staged.state and jobs.is_dead(job) then
-        return has_started and not has_request and 'redrive'
+        return has_started and not has_cancel_request and 'redrive'
     elseif force or not has_started and not (is_child and is_running) then
         return 'delete'
-    elseif has_request then
+    elseif has_cancel_request then
         return 'keep'
     end
     return is_running and 'notify' or 'restart'
@@ -78,7 +78,7 @@ function api.prepare_cancel(queue, request)
     local key_state = key and util.named_reply({
         key = key,
         key_until = job.key_until,
-        is_kept = (unique.get(queue, key) or {}).id == job.id,  -- No other job has taken it, although it may be free.
+        is_kept = (unique.get(queue, key) or {}).id == job.id,  -- True even if its hold on the key has ended.
         holder = unique.describe_holder(queue, key),
     })
     return {now, action, action and locks.lock_job(queue, job), key_state}

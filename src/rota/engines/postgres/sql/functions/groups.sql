@@ -68,7 +68,8 @@ CREATE OR REPLACE FUNCTION _group_order(j jobs, p_ordered boolean) RETURNS numer
 $$;
 
 -- A head's position in the queue. Each claim sends the group to the back of that priority. A transport ignores time:
--- groups that were never claimed come first, and the others follow in the order of their last claim.
+-- groups that were never claimed come first, and the others follow in the order of their last claim. _overtaken_row in
+-- claim.sql reads that claim's token back from the key.
 CREATE OR REPLACE FUNCTION _head_order(j jobs, p_transport boolean, p_last_claims jsonb) RETURNS numeric
 LANGUAGE sql IMMUTABLE AS $$
     SELECT CASE
