@@ -18,6 +18,7 @@ from typing import Any
 from model.adapter import Clock, Difference
 from model.checker import Checker, Step
 from model.engines import ENGINES, new_server_url, temporary_engine
+from model.neighbour import neighbour
 from model.queries import Model
 from model.shrink import shrink
 from model.traces import Trace
@@ -70,7 +71,11 @@ def main() -> int:
     parser.add_argument("--show", type=int, default=3, help="print this many differences, then only count them")
     arguments = parser.parse_args()
     clock, differences, started_at = Clock(), 0, time.monotonic()
-    with new_server_url(arguments.engine) as url, temporary_engine(arguments.engine, clock, url) as engine:
+    with (
+        new_server_url(arguments.engine) as url,
+        temporary_engine(arguments.engine, clock, url) as engine,
+        neighbour(engine, clock, transport=arguments.kind == "transport"),
+    ):
         for number, seed in enumerate(range(arguments.seed, arguments.seed + arguments.traces), 1):
             trace = find_difference(
                 engine,

@@ -6,6 +6,7 @@ import pytest
 
 from model.adapter import Clock
 from model.faults import FAULTS
+from model.neighbour import neighbour
 from model.queries import Model
 from model.run import explain_difference, find_difference
 from rota.engines.protocol import Engine
@@ -15,18 +16,20 @@ from rota.engines.protocol import Engine
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
 def test_engine_matches_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """Sections L, Q and T of the contract."""
-    for seed in seeds:
-        trace = find_difference(engine, clock, seed, transport=transport)
-        assert trace is None, f"seed {seed}:\n{explain_difference(engine, clock, trace)}"
+    with neighbour(engine, clock, transport=transport):
+        for seed in seeds:
+            trace = find_difference(engine, clock, seed, transport=transport)
+            assert trace is None, f"seed {seed}:\n{explain_difference(engine, clock, trace)}"
 
 
 @pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 40), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
 def test_transactions_match_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """X1, X3"""
-    for seed in seeds:
-        trace = find_difference(engine, clock, seed, transport=transport, transactions=True)
-        assert trace is None, f"seed {seed}:\n{explain_difference(engine, clock, trace)}"
+    with neighbour(engine, clock, transport=transport):
+        for seed in seeds:
+            trace = find_difference(engine, clock, seed, transport=transport, transactions=True)
+            assert trace is None, f"seed {seed}:\n{explain_difference(engine, clock, trace)}"
 
 
 @pytest.mark.long

@@ -16,7 +16,19 @@ from rota.model.rows import NewMetric, WorkerReport
 from rota.testing.clock import ManualClock
 from support.blocking import Stores
 
-__all__ = ["clock", "engine", "in_thread", "large_queue", "open_store", "queue", "report", "store", "tick", "transport"]
+__all__ = [
+    "clock",
+    "engine",
+    "in_thread",
+    "large_queue",
+    "open_store",
+    "queue",
+    "report",
+    "store",
+    "sync_store",
+    "tick",
+    "transport",
+]
 
 # Seconds before a call is considered hung.
 TIMEOUT = 60
@@ -58,10 +70,16 @@ def queue(store: Any) -> Any:
 
 
 @pytest.fixture
-def large_queue(rota_url: str, clock: ManualClock) -> Iterator[rota.Queue]:
-    """A sync-only queue, for slow tests with thousands of jobs."""
+def sync_store(rota_url: str, clock: ManualClock) -> Iterator[rota.Store]:
+    """A sync-only store, for tests that are too slow to run through both APIs."""
     with rota.open(rota_url, clock=clock) as store:
-        yield store.queue("mail")
+        yield store
+
+
+@pytest.fixture
+def large_queue(sync_store: rota.Store) -> rota.Queue:
+    """A sync-only queue, for slow tests with thousands of jobs."""
+    return sync_store.queue("mail")
 
 
 @pytest.fixture

@@ -142,6 +142,33 @@ def test_first_event_decides_the_priority_of_its_group(transport: Any) -> None:
     assert transport.claim(min_priority=2).event == 3
 
 
+@pytest.mark.parametrize("polls", [False, True])
+@pytest.mark.parametrize("state", ["new", "next", "running", "abandoned", "nacked", "parked", "paused"])
+def test_group_keeps_its_priority_whatever_its_only_event_is_doing(
+    store: Any, transport: Any, clock: ManualClock, state: str, polls: bool
+) -> None:
+    """With `polls`, an idle consumer gives the engine a chance to do its bookkeeping in between. Contract: T2."""
+    transport.publish("a", "first", priority=5)
+    lease = None if state in ("new", "paused") else transport.claim(visibility=10)
+    if state == "next":
+        transport.publish("a", "second")
+    elif state == "abandoned":
+        clock.advance(11)
+    elif state in ("nacked", "parked"):
+        assert transport.nack(lease, delay=10 if state == "parked" else 0)
+    elif state == "paused":
+        store.queue("events").pause("a", until=1010)
+    assert not polls or transport.claim(min_priority=99) is None
+    if state == "next":
+        assert transport.ack(lease)
+
+    transport.publish("a", "last")
+
+    clock.advance(11)
+    assert transport.ack(transport.claim(min_priority=5))
+    assert [lease.event for lease in transport.claim_batch(n=2, min_priority=5)] == ["last"]
+
+
 # Leases
 
 
