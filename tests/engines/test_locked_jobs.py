@@ -1,18 +1,20 @@
 """Calls that meet a job which an open transaction has locked.
 
-SQLite is left out, because its transactions block every other writer. No transaction here ends before the other call has
-returned, so a call that waited for the lock would fail.
+SQLite is left out, because its transactions block every other writer. No transaction here ends before the other call
+has returned, so a call that waited for the lock would fail.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 import pytest
 
 import rota
+from rota.model.rows import Outcome, OutputRow, Settlement
 from rota.testing import ManualClock
 from support.sample_queue import KINDS, SOON, STATES, SUCCESSORS, SampleQueue, control_queue
 from support.wait import WAIT_TIMEOUT
@@ -84,3 +86,128 @@ def test_claims_and_sweeps_skip_locked_jobs(
         assert sorted(map(groups.get, claimed + sample.claim_all())) == sorted(map(groups.get, expected))
         assert expired + sample.queue.sweep_expired() == control.queue.sweep_expired()
         assert {job.payload for job in sample.queue.jobs()} == {job.payload for job in control.queue.jobs()}
+
+
+def test_claim_skips_a_locked_throttled_job_after_the_clock_goes_back(
+    store: rota.Store, clock: ManualClock, outside: Callable[..., Any]
+) -> None:
+    """Such a claim shortens the waits of throttled groups. Contract: C7, C9."""
+    queue = store.queue("mail", rate_per_group="1/m")
+    queue.enqueue_many(rota.JobSpec(key, group="ada", unique_key=key) for key in ("first", "throttled"))
+    assert queue.claim_one().ack()
+    assert queue.claim_one() is None
+    clock.set(500)
+    queue.enqueue("free", group="eve")
+
+    with store.transaction() as tx:
+        queue.enqueue("throttled", unique_key="throttled", tx=tx)
+        assert [job.payload for job in outside(queue.claim_batch, "worker", 2)] == ["free"]
+
+
+def test_sweep_skips_an_ended_pause_that_a_transaction_renews(
+    store: rota.Store, clock: ManualClock, outside: Callable[..., Any]
+) -> None:
+    """Contract: R4, X2."""
+    queue = store.queue("mail")
+    queue.enqueue_many(["first", "second"])
+    job = queue.claim_one()
+    queue.pause(until=1001)
+    clock.advance(2)
+
+    with store.transaction() as tx:
+        assert job.retry(delay=60, pause="queue", tx=tx)
+        assert outside(queue.sweep_expired) == 0
+
+    assert queue.claim_one() is None
+
+
+@pytest.mark.parametrize("outcome", ["ack", "release", "fail"])
+def test_a_workers_renewals_and_settlements_skip_a_locked_job(
+    store: rota.Store, clock: ManualClock, outside: Callable[..., Any], outcome: Outcome
+) -> None:
+    """Contract: K8, Q7."""
+    queue = store.queue("mail", visibility=10)
+    queue.enqueue_many(range(3))
+    _, locked, _ = jobs = queue.claim_batch("worker", 3)
+    before = queue.get_job(locked.id)
+    clock.advance(5)
+
+    with store.transaction() as tx:
+        assert locked.ack(tx=tx)
+        assert outside(queue.heartbeat_batch, jobs) == []
+        outside(queue.context.engine.save_output, [OutputRow(locked.claim, "~log", "1")], skip_locked=True)
+        assert [job.claim_expires_at for job in queue.jobs()] == [1015, 1010, 1015]
+        settlements = [Settlement(job.claim, outcome) for job in jobs]
+        assert outside(queue.context.engine.settle, settlements, skip_locked=True) == [True, None, True]
+        tx.rollback()
+
+    assert queue.jobs("processing") == [before]
+
+
+def test_other_writes_to_a_locked_job_are_refused(url: str, clock: ManualClock, engine: str) -> None:
+    """Each waits briefly first, so they run at once, with a job each. Contract: X2."""
+
+    def ack_in_transaction(job: rota.Job) -> None:
+        with store.transaction() as other:
+            job.ack(tx=other)
+
+    writes: dict[str, Callable[[rota.Job], object]] = {
+        "ack": lambda job: job.ack(),
+        "ack in a transaction": ack_in_transaction,
+        "retry": lambda job: job.retry(),
+        "checkpoint": lambda job: queue.context.engine.save_checkpoint(job.claim, "step:a", "1"),
+        "signal": lambda job: queue.signal(job.id, "other", 1),
+        "cancel": lambda job: queue.cancel(job.id),
+        "request_cancel": lambda job: queue.request_cancel(job.id),
+        "purge": lambda job: queue.purge(ids=[job.id]),
+        "redrive": lambda job: queue.redrive([job.id]),
+    }
+    options = {"busy_timeout": 1, "pool_size": 20} if engine == "valkey" else {}
+    with rota.open(url, clock=clock, **options) as store, ThreadPoolExecutor(len(writes)) as threads:
+        queue = store.queue("mail")
+        ids = queue.enqueue_many(list(writes))
+        jobs = {job.payload: job for job in queue.claim_batch("worker", len(writes))}
+        assert jobs["redrive"].fail()
+        before = queue.jobs()
+
+        with store.transaction() as tx:
+            assert all(queue.signal(job_id, "go", 1, tx=tx) for job_id in ids)
+            calls = {name: threads.submit(write, jobs[name]) for name, write in writes.items()}
+            errors = {name: type(call.exception(WAIT_TIMEOUT)) for name, call in calls.items()}
+            tx.rollback()
+
+        assert errors == dict.fromkeys(writes, rota.EngineBusy)
+        assert queue.jobs() == before
+        assert queue.context.engine.checkpoints(ids) == []
+
+
+def test_a_lock_outlasts_other_transactions(store: rota.Store, outside: Callable[..., Any]) -> None:
+    """Contract: Q15, X2."""
+    queue = store.queue("mail")
+    queue.enqueue_many(rota.JobSpec(key, unique_key=key) for key in ("long", "short"))
+
+    def lock_briefly() -> None:
+        with store.transaction() as other:
+            queue.enqueue("short", unique_key="short", tx=other)
+
+    with store.transaction() as tx:
+        queue.enqueue("long", unique_key="long", tx=tx)
+        outside(lock_briefly)
+        assert [job.payload for job in outside(queue.claim_batch, "worker", 2)] == ["short"]
+
+
+def test_a_transaction_locks_nothing_in_another_queue(store: rota.Store, outside: Callable[..., Any]) -> None:
+    """Not the same key or group, nor a job whose ID it was given. Contract: L11, Q15."""
+    queue, neighbour = store.queue("mail", ordered=True), store.queue("billing", ordered=True)
+    assert queue.cancel(queue.enqueue("x"))
+    enqueue = partial(neighbour.enqueue, "charge", group="ada", unique_key="k")
+    job_id = enqueue()
+    job = neighbour.claim_one()
+
+    with store.transaction() as tx:
+        queue.enqueue("receipt", group="ada", unique_key="k", tx=tx)
+        assert not queue.signal(job_id, "go", 1, tx=tx)
+        assert not queue.request_cancel(job_id, tx=tx)
+        assert outside(enqueue) == job_id
+        assert outside(job.release)
+        assert outside(neighbour.claim_one).id == job_id

@@ -92,6 +92,8 @@ class SampleQueue:
         (self.new_lease,) = queue.claim_batch("worker", 100)
 
         self._enqueue(UNCLAIMED | SUCCESSORS)
+        self.batch = queue.start_batch([self.spec("batch member")], rota.JobSpec("callback"))
+        self.ids["batch member"] = queue.find_key("batch member")
         queue.pause("paused", until=store.now() + LATER)
         queue.pause("pause ended", until=store.now() + SOON)
         self.catch_up()
@@ -112,6 +114,7 @@ class SampleQueue:
         return {
             "jobs": {job.payload: job for job in self.queue.jobs()},
             "options": self.queue.options(),
+            "batch": self.batch.stats(),
             "orphans": sorted(self.engine.delete_orphans([])),
             **{kind: self._dump(kind) for kind in ("checkpoint", "key", "pause", "rate")},
         }
@@ -126,6 +129,7 @@ class SampleQueue:
         return [
             [job.payload for job in first_claims],
             [job.payload for job in queue.peek(100)],
+            [group.name for group in queue.groups()],
             self._summary(),
             [job.payload for job in queue.heartbeat_batch(list(leases.values()))],
             queue.sweep_expired(),
@@ -143,6 +147,11 @@ class SampleQueue:
             self.new_lease.ack(),
             self.claim_all(),
             queue.purge("dead"),
+            *(
+                self.store.configure(queue.name, rate_per_group=rate)
+                for rate in ("1/s", None)
+                if self.kind == "limited"
+            ),
             self._summary(),
         ]
 

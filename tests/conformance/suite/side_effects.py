@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 import rota
+from conformance.suite.fixtures import claimed
 from rota.model.rows import Claim, OutputRow, Settlement
 from rota.testing.clock import ManualClock
 from rota.utils.units import SECOND
@@ -55,6 +56,29 @@ def test_calls_change_no_other_queue(sync_store: rota.Store, clock: ManualClock,
                 assert neighbour.contents() == before
 
 
+def test_queues_that_are_filled_in_turn_stay_apart(sync_store: rota.Store) -> None:
+    """Their IDs interleave, so no range of IDs or times separates them. Contract: L2, L11."""
+    queues = [sync_store.queue(name, ordered=True) for name in ("mail", "billing")]
+    for number in range(30):
+        for queue in queues:
+            queue.enqueue([queue.name, number], group=str(number))
+
+    for queue in queues:
+        assert claimed(queue) == [[queue.name, number] for number in range(30)]
+
+
+def test_statistics_count_no_other_queue(sync_store: rota.Store, clock: ManualClock) -> None:
+    """Contract: Q14."""
+    queue, neighbour = sync_store.queue("mail"), SampleQueue(sync_store, "billing", "limited")
+    assert queue.cancel(queue.enqueue("x"))
+    clock.advance(SOON + 1)
+    neighbour.catch_up()
+
+    with rota.open("memory://", clock=clock) as empty_store:
+        assert queue.stats() == empty_store.queue("mail").stats()
+    assert queue.groups() == queue.failures() == queue.failures(retrying=True) == queue.jobs("processing") == []
+
+
 @pytest.mark.parametrize("kind", ["plain", "transport"])
 def test_another_queues_ids_and_leases_are_unknown(sync_store: rota.Store, clock: ManualClock, kind: str) -> None:
     """Contract: Q6, Q9, Q10, Q11, D3, F1, F7."""
@@ -65,7 +89,7 @@ def test_another_queues_ids_and_leases_are_unknown(sync_store: rota.Store, clock
         before = sample.contents(), neighbour.contents()
 
         check_leases_are_refused(sample, [job.claim for job in (*neighbour.leases.values(), neighbour.new_lease)])
-        for label in ("ready", "delayed", "running", "awaiting a signal", "dead", "done"):
+        for label in ("ready", "delayed", "running", "awaiting a signal", "batch member", "dead", "done"):
             job_id = neighbour.ids[label]
             for call in (queue.get_job, queue.cancel, queue.request_cancel, queue.run_now):
                 assert not call(job_id), label
@@ -136,5 +160,5 @@ def test_refused_enqueues_and_commands_change_nothing(sync_store: rota.Store, cl
             sync_store.configure("mail", ordered=kind != "ordered", max_running=1)
 
         assert sample.contents() == before
-        assert sync_store.batches() == []
+        assert len(sync_store.batches()) == 1
         assert sample.behaviour() == control.behaviour()

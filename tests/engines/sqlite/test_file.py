@@ -157,6 +157,7 @@ def test_a_claim_from_before_a_restore_settles_nothing(queue: Any, path: Path, c
     assert (stale.id, stale.claim.token) == (current.id, current.claim.token)
 
     assert [stale.heartbeat(), stale.retry(), stale.ack()] == [False] * 3
+    assert not queue.context.engine.save_checkpoint(stale.claim, "step:a", "1")
     assert current.ack()
 
 

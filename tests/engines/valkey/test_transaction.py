@@ -19,6 +19,7 @@ import redis
 
 import rota
 from rota import JobSpec
+from rota.model.rows import Settlement
 from rota.testing import ManualClock
 from support.valkey import Server
 from support.wait import FOREVER, WAIT_TIMEOUT, until
@@ -142,6 +143,67 @@ def test_an_expired_lock_frees_the_key_and_aborts_the_commit(valkey_server: Serv
     with pytest.raises(rota.TransactionAborted):
         stall_during_a_transaction()
     assert [job.payload for job in queue.jobs()] == ["other"]
+
+
+@pytest.mark.parametrize("call", ["claim", "ack", "worker's ack"])
+def test_an_expired_lock_frees_the_job_and_aborts_the_commit(
+    valkey_server: Server, store: Any, clock: ManualClock, call: str
+) -> None:
+    """Contract: X2."""
+    queue, locks, database = store.queue("mail"), "rota:{store}:queue:mail:locks", store.session.engine.database
+    queue.enqueue("x")
+    job = queue.claim_one(visibility=10)
+    calls = {
+        "claim": queue.claim_one,
+        "ack": job.ack,
+        "worker's ack": lambda: queue.context.engine.settle([Settlement(job.claim, "ack")], skip_locked=True)[0],
+    }
+
+    def expire_the_lock_and_call() -> Any:
+        for lock in valkey_server.execute("ZRANGE", locks, 0, -1, database=database):
+            valkey_server.execute("ZADD", locks, 0, lock, database=database)
+        with suppress(rota.EngineBusy):
+            return calls[call]()
+
+    transaction = store.session.engine.begin()
+    assert transaction.queue(queue.context.engine).settle([Settlement(job.claim, "fail")]) == [True]
+    clock.advance(11 if call == "claim" else 0)
+    # This process is not really frozen, so it may happen to renew the lock just before the call.
+    assert any(expire_the_lock_and_call() for _ in range(3))
+    transaction.renew_locks()
+
+    with pytest.raises(rota.TransactionAborted, match="expired"):
+        transaction.commit(lambda: None)
+    transaction.rollback()
+    assert queue.dead_letters() == []
+
+
+@pytest.mark.parametrize("holder", ["expired", "acked"])
+def test_a_reserved_key_outlasts_the_sweep_of_its_last_holder(store: Any, clock: ManualClock, holder: str) -> None:
+    """Contract: Q15, X2."""
+    queue = store.queue("mail")
+    queue.enqueue("old", unique_key="k", unique_for=10, expires=10)
+    assert holder == "expired" or queue.claim_one().ack()
+    clock.advance(11)
+
+    with store.transaction() as tx:
+        job_id = queue.enqueue("new", unique_key="k", tx=tx)
+        in_other_thread(queue.sweep_expired)
+        assert_busy(lambda: enqueue_in_transaction(store, queue, "k"))
+
+    assert queue.find_key("k") == job_id
+
+
+def test_a_locked_last_attempt_keeps_its_key_past_the_deadline(store: Any, clock: ManualClock) -> None:
+    """Contract: Q15, X2."""
+    queue = store.queue("mail", max_attempts=1)
+    queue.enqueue("first", unique_key="k")
+    job = queue.claim_one(visibility=10)
+
+    with store.transaction() as tx:
+        assert job.release(tx=tx)
+        clock.advance(11)
+        assert in_other_thread(lambda: queue.enqueue("second", unique_key="k")) == job.id
 
 
 @pytest.mark.long
