@@ -15,6 +15,7 @@ import pytest
 
 import rota
 from rota.model.rows import Outcome, OutputRow, Settlement
+from rota.model.rules import CHUNK_SIZE
 from rota.testing import ManualClock
 from support.sample_queue import KINDS, SOON, STATES, SUCCESSORS, SampleQueue, control_queue
 from support.wait import WAIT_TIMEOUT
@@ -102,6 +103,20 @@ def test_claim_skips_a_locked_throttled_job_after_the_clock_goes_back(
     with store.transaction() as tx:
         queue.enqueue("throttled", unique_key="throttled", tx=tx)
         assert [job.payload for job in outside(queue.claim_batch, "worker", 2)] == ["free"]
+
+
+def test_sweep_ends_if_a_whole_chunk_is_locked(
+    store: rota.Store, clock: ManualClock, outside: Callable[..., Any]
+) -> None:
+    """Contract: Q12, X2."""
+    queue = store.queue("mail")
+    queue.enqueue_many(rota.JobSpec(n, expires=10) for n in range(CHUNK_SIZE))
+    jobs = queue.claim_batch("worker", CHUNK_SIZE)
+
+    with store.transaction() as tx:
+        assert queue.ack_batch(jobs, tx=tx) == CHUNK_SIZE
+        clock.advance(10)
+        assert outside(queue.sweep_expired) == 0
 
 
 def test_sweep_skips_an_ended_pause_that_a_transaction_renews(

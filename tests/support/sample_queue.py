@@ -30,6 +30,7 @@ CLAIMED: dict[str, dict[str, Any]] = {
     "lease expired": {"visibility": SOON},
     "last lease expired": {"visibility": SOON, "max_attempts": 1},
     "expired while running": {"expires": SOON},
+    "expired while retrying": {"expires": SOON},
     "retrying": {},
     "retry due": {},
     "awaiting a signal": {},
@@ -39,7 +40,7 @@ CLAIMED: dict[str, dict[str, Any]] = {
     "dead and past retention": {"keep_dead": SOON},
     "gone with a held key": {"unique_for": LATER},
     "gone with a free key": {"unique_for": SOON},
-    "cancelled": {},
+    "cancelled": {"unique_for": LATER},
     # Engines have a fast path for acking jobs that have no key or checkpoint.
     "bare and reclaimed": {"unique_key": None},
     "bare with an expired lease": {"unique_key": None, "visibility": SOON},
@@ -80,6 +81,7 @@ class SampleQueue:
         for label in ("running", "dead", "dead and past retention", "cancelled"):
             assert self.engine.save_checkpoint(leases[label].claim, "step:a", "1")
         settlements = [
+            Settlement(leases["expired while retrying"].claim, "retry", LATER * SECOND),
             Settlement(leases["retrying"].claim, "retry", LATER * SECOND),
             Settlement(leases["retry due"].claim, "retry", SOON * SECOND),
             Settlement(leases["awaiting a signal"].claim, "release", LATER * SECOND, wake_on="signal:go"),

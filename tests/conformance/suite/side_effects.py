@@ -58,7 +58,7 @@ def test_calls_change_no_other_queue(sync_store: rota.Store, clock: ManualClock,
 
 def test_queues_that_are_filled_in_turn_stay_apart(sync_store: rota.Store) -> None:
     """Their IDs interleave, so no range of IDs or times separates them. Contract: L2, L11."""
-    queues = [sync_store.queue(name, ordered=True) for name in ("mail", "billing")]
+    queues = sync_store.queue("mail", ordered=True), sync_store.queue("billing")
     for number in range(30):
         for queue in queues:
             queue.enqueue([queue.name, number], group=str(number))

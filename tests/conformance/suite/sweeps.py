@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import math
+from typing import Any
 
 import pytest
 
 import rota
+from conformance.suite.fixtures import drain
 from rota.model.rules import CHUNK_SIZE
 from rota.testing.clock import ManualClock
-from support.sample_queue import SOON, SampleQueue, control_queue
+from support.sample_queue import LATER, SOON, SampleQueue, control_queue
 
 
 @pytest.mark.parametrize("kind", ["plain", "limited", "transport"])
@@ -23,17 +25,42 @@ def test_sweep_removes_only_what_is_due(sync_store: rota.Store, clock: ManualClo
         assert sample.contents() == before
 
         clock.advance(0.000001)
-        assert sample.engine.sweep() == control.engine.sweep() == 2
+        assert sample.engine.sweep() == control.engine.sweep() == 3
 
         after = sample.contents()
         changed = {label: job.reason for label, job in after["jobs"].items() if job != before["jobs"][label]}
-        assert changed == {"expired": "expired", "expired while running": "expired"}
+        assert changed == dict.fromkeys(["expired", "expired while running", "expired while retrying"], "expired")
         assert before["jobs"].keys() - after["jobs"].keys() == {"done and past retention", "dead and past retention"}
         assert {key.unique_key for key in before["key"] ^ after["key"]} == {*changed, "gone with a free key"}
         assert {pause.group for pause in before["pause"] ^ after["pause"]} == {"pause ended"}
         assert after["orphans"] == [sample.ids["dead and past retention"], sample.ids["cancelled"]]
         assert (after["checkpoint"], after["rate"]) == (before["checkpoint"], before["rate"])
         assert sample.behaviour() == control.behaviour()
+
+
+def test_sweep_keeps_a_key_that_was_taken_again(queue: Any, clock: ManualClock) -> None:
+    """Contract: Q12, Q15."""
+    queue.enqueue("first", unique_key="k", unique_for=10)
+    assert queue.claim_one().ack()
+    clock.advance(11)
+    second = queue.enqueue("second", unique_key="k")
+
+    queue.sweep_expired()
+
+    assert queue.find_key("k") == second
+
+
+def test_sweep_keeps_the_rate_of_an_empty_group(store: Any, clock: ManualClock) -> None:
+    """Contract: Q12, L8, R2."""
+    queue = store.queue("mail", rate_per_group="1/h")
+    queue.enqueue("first", group="ada")
+    assert drain(queue) == ["first"]
+    clock.advance(3599)
+
+    queue.sweep_expired()
+
+    queue.enqueue("second", group="ada")
+    assert queue.claim_one() is None
 
 
 def test_sweep_ends_with_more_than_a_chunk_of_everything(rota_url: str, clock: ManualClock) -> None:
@@ -49,7 +76,7 @@ def test_sweep_ends_with_more_than_a_chunk_of_everything(rota_url: str, clock: M
 
     count = CHUNK_SIZE + 1
     with rota.open(rota_url, clock=now) as store:
-        queue, neighbour = store.queue("mail", keep_dead=SOON), store.queue("billing")
+        queue, neighbour = store.queue("mail", keep_dead=LATER, unique_for=1), store.queue("billing")
         neighbour.enqueue("charge")
         ids = queue.enqueue_many(rota.JobSpec(n, group=str(n), unique_key=str(n), expires=3600) for n in range(count))
         readings_left = 200
@@ -59,12 +86,13 @@ def test_sweep_ends_with_more_than_a_chunk_of_everything(rota_url: str, clock: M
             assert neighbour.sweep_expired() == 0
             return queue.sweep_expired()
 
-        assert sweep_after(1) == 0  # Every key is held.
+        assert sweep_after(1) == 0  # Every `unique_for` ends just now, but the jobs still hold their keys.
         assert queue.find_key("0") == ids[0]
 
         assert sweep_after(3600) == count  # Every job has expired, which frees its key.
         assert queue.stats().dead == count
         assert queue.claim_one() is None
 
-        assert sweep_after(SOON) == 0  # Every dead letter is past its retention, and every group is idle.
+        assert sweep_after(SOON) == 0  # Every group is idle.
+        assert sweep_after(LATER) == 0  # Every dead letter is past its retention.
         assert queue.jobs() == queue.groups() == []

@@ -136,12 +136,13 @@ def test_late_commit_to_two_queues_is_found_in_both(store: Any, warm_postgres_ur
     assert [job.payload for queue in queues for job in queue.claim_batch("worker", 1)] == ["late", "late"]
 
 
-def test_sweep_keeps_the_waiters_of_another_queue(store: Any, warm_postgres_url: str) -> None:
+def test_sweep_keeps_the_waiters_of_live_jobs(store: Any, warm_postgres_url: str) -> None:
     """Without its row, a call that waits for a result would not be woken. Contract: Q16."""
     queue = store.queue("billing")
     job_id = queue.enqueue("charge")
     queue.context.engine.watch(job_id)
 
+    queue.sweep_expired()
     store.queue("mail").sweep_expired()
 
     with psycopg.connect(warm_postgres_url) as connection:

@@ -122,3 +122,16 @@ def test_only_writes_wait_for_the_writer_after_a_plain_begin(sqlite_file: Path, 
             wait([outcome], WAIT_TIMEOUT if call == "get_job" else 0.05)
             assert outcome.done() == (call == "get_job")
         assert outcome.result()
+
+
+def test_a_call_that_begins_the_applications_transaction_takes_the_write_lock(
+    queue: Any, path: Path, open_store: OpenStore
+) -> None:
+    """Even if it only reads, because SQLite would not let a later write wait for the lock. Contract: X4."""
+    job_id = queue.enqueue("x")
+    rival = open_store(busy_timeout=0).queue("mail")
+
+    with closing(sqlite3.connect(path)) as connection:
+        assert not queue.signal(job_id + 1, "go", 1, tx=connection)
+        with pytest.raises(rota.EngineBusy):
+            rival.claim_one()
