@@ -15,12 +15,12 @@ _SELECT = f"""
     UNION ALL
     SELECT id, state, false, {_FACTS}
     FROM rota_finished_jobs WHERE {{where}} AND +queue_id = :queue_id AND state = 'dead'
-    ORDER BY id LIMIT {rules.CHUNK_SIZE}"""
+    ORDER BY id LIMIT :limit"""
 
 
 def request_cancel(db: Database, queue: StoredQueue, job_id: int, force: bool = False, is_child: bool = False) -> bool:
     """Cancel a job, and return False if it stays finished."""
-    row = db.first(_SELECT.format(where="id = :id"), id=job_id, queue_id=queue.id)
+    row = db.first(_SELECT.format(where="id = :id"), id=job_id, queue_id=queue.id, limit=1)
     if row is None:
         return False
     _, state, is_running, has_started, has_cancel_request = row
@@ -43,7 +43,7 @@ def cancel_children(db: Database, queue: StoredQueue, batch_id: int, after: int)
             state, is_running=is_running, has_started=has_started, has_cancel_request=has_cancel_request, is_child=True
         )
         for job_id, state, is_running, has_started, has_cancel_request in db.all(
-            select, batch_id=batch_id, after=after, queue_id=queue.id
+            select, batch_id=batch_id, after=after, queue_id=queue.id, limit=rules.CHUNK_SIZE
         )
     }
     _apply(db, queue, actions)
