@@ -128,10 +128,10 @@ def test_a_call_that_begins_the_applications_transaction_takes_the_write_lock(
     queue: Any, path: Path, open_store: OpenStore
 ) -> None:
     """Even if it only reads, because SQLite would not let a later write wait for the lock. Contract: X4."""
-    job_id = queue.enqueue("x")
+    job_id = queue.enqueue("x", unique_key="k")
     rival = open_store(busy_timeout=0).queue("mail")
 
     with closing(sqlite3.connect(path)) as connection:
-        assert not queue.signal(job_id + 1, "go", 1, tx=connection)
+        assert queue.enqueue("duplicate", unique_key="k", tx=connection) == job_id
         with pytest.raises(rota.EngineBusy):
             rival.claim_one()
