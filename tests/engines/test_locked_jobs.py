@@ -226,3 +226,147 @@ def test_a_transaction_locks_nothing_in_another_queue(store: rota.Store, outside
         assert outside(enqueue) == job_id
         assert outside(job.release)
         assert outside(neighbour.claim_one).id == job_id
+
+
+def test_cancelling_a_dead_workflow_does_not_wait_for_its_keys_new_holder(
+    store: rota.Store, outside: Callable[..., Any]
+) -> None:
+    """Contract: F16, D3."""
+    queue = store.queue("mail")
+    dead = queue.enqueue("old", unique_key="k")
+    assert queue.signal(dead, "go", 1)
+    assert queue.claim_one().fail()
+    queue.enqueue("new", unique_key="k")
+    holder = queue.claim_one()
+
+    with store.transaction() as tx:
+        assert holder.heartbeat(tx=tx)
+        assert outside(queue.request_cancel, dead)
+
+    assert queue.find_key("k") == holder.id
+
+
+# A transport's late settlement excludes its group's next claim, even if another event has become the head.
+
+
+def abandon_second_event(events: Any, clock: ManualClock, priority: int = 0) -> tuple[int, Any]:
+    """Return the `seq` of a dead event, and an expired lease on the next one of its group."""
+    first = events.publish("ada", "first", priority)
+    events.publish("ada", "second")
+    assert events.claim().job.fail()
+    lease = events.claim(visibility=10)
+    clock.advance(11)
+    return first, lease
+
+
+def poll(events: Any) -> None:
+    """Have a claim notice expired leases and choose the heads of groups, without leasing anything."""
+    assert events.claim(min_priority=99) is None
+
+
+def drain(events: Any) -> list[str]:
+    handled = []
+    while lease := events.claim():
+        handled.append(lease.event)
+        assert events.ack(lease)
+    return handled
+
+
+@pytest.mark.parametrize(
+    ("before", "during"),
+    [
+        ("redrive", ""),
+        ("redrive poll", ""),
+        ("poll", "redrive"),
+        ("pause redrive poll", "resume"),
+        ("pause poll", "redrive resume"),
+        ("pause poll", "resume poll redrive"),
+    ],
+)
+def test_late_settlement_holds_only_its_group(
+    store: rota.Store, clock: ManualClock, outside: Callable[..., Any], before: str, during: str
+) -> None:
+    """Contract: T3, X2."""
+    events, queue = store.transport("events"), store.queue("events")
+    steps = {
+        "redrive": lambda: queue.redrive([first]),
+        "poll": lambda: poll(events),
+        "pause": lambda: queue.pause("ada"),
+        "resume": lambda: queue.resume("ada"),
+    }
+    # The priority varies because PostgreSQL reads the lease's token from a sort key that includes it.
+    for priority, outcome in enumerate(["ack", "nack", "retry", "release", "fail", "rollback"], -2):
+        first, lease = abandon_second_event(events, clock, priority)
+        for name in before.split():
+            steps[name]()
+
+        with store.transaction() as tx:
+            if outcome in ("nack", "rollback"):
+                assert events.nack(lease, tx=tx)
+            else:
+                assert getattr(lease.job, outcome)(tx=tx)
+            for name in during.split():
+                outside(steps[name])
+            outside(events.publish_many, [("ada", "third"), ("eve", "other")])
+            assert outside(drain, events) == ["other"], outcome
+            if outcome == "rollback":
+                tx.rollback()
+
+        clock.advance(60)
+        assert drain(events) == (["first", "third"] if outcome in ("ack", "fail") else ["first", "second", "third"])
+
+
+def test_late_ack_holds_its_group_against_a_slow_producer(
+    store: rota.Store, clock: ManualClock, outside: Callable[..., Any]
+) -> None:
+    """Contract: T3, X2."""
+    events = store.transport("events")
+    poll(events)
+    with store.transaction() as tx:
+        events.publish("ada", "first", tx=tx)
+        outside(events.publish, "ada", "second")
+        lease = outside(events.claim, visibility=10)
+    clock.advance(11)
+    poll(events)
+
+    with store.transaction() as tx:
+        assert events.ack(lease, tx=tx)
+        assert outside(events.claim) is None
+
+    assert drain(events) == ["first"]
+
+
+def test_latest_of_several_expired_leases_holds_the_group(
+    store: rota.Store, clock: ManualClock, outside: Callable[..., Any]
+) -> None:
+    """Contract: T3, X2."""
+    events, queue = store.transport("events"), store.queue("events")
+    first, second, _ = events.publish_many(("ada", event) for event in ("first", "second", "third"))
+    for _ in range(2):
+        assert events.claim().job.fail()
+    for seq in (second, first):
+        lease = events.claim(visibility=10)
+        clock.advance(11)
+        queue.redrive([seq])
+    poll(events)
+
+    with store.transaction() as tx:
+        assert events.ack(lease, tx=tx)
+        assert outside(events.claim) is None
+
+    assert drain(events) == ["first", "third"]
+
+
+def test_refused_ack_does_not_hold_the_group(
+    store: rota.Store, clock: ManualClock, outside: Callable[..., Any]
+) -> None:
+    """Contract: T3, X2."""
+    events = store.transport("events")
+    first, lease = abandon_second_event(events, clock)
+    store.queue("events").redrive([first])
+    assert events.nack(events.claim())
+
+    with store.transaction() as tx:
+        with pytest.raises(rota.LeaseLost):
+            events.ack(lease, tx=tx)
+        assert outside(events.claim).event == "first"

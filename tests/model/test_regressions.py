@@ -269,14 +269,15 @@ def test_key_of_an_expired_workflow_that_a_transaction_cancels(queue: Checker, o
     queue.transaction(Step("request_cancel", (1,), {}), Step("enqueue", (3,), {"unique_key": "key"}))
 
 
-def test_job_that_starts_to_wait_in_a_transaction_cannot_be_replaced(queue: Checker) -> None:
-    """Q15, F11: the record of the wait is a checkpoint."""
-    queue.enqueue(1, unique_key="k", unique_for=0)
-    queue.claim("worker")
+@pytest.mark.parametrize("engine", ["memory", "sqlite", "postgresql"], indirect=True)
+def test_late_ack_sees_that_its_transaction_has_removed_the_expiry(transport: Checker) -> None:
+    """T3, F16. X1 exempts Valkey."""
+    transport.enqueue(1, group="a", expires=5)
+    transport.start_workflow(1)
+    transport.claim("worker")
 
-    queue.transaction(
-        Step("settle", ({"outcome": "release", "job": 1, "wake_on": "signal:go"},)),
-        Step("enqueue", (2,), {"unique_key": "k", "on_conflict": "replace"}),
+    transport.transaction(
+        Step("request_cancel", (1,)), Step("at", (11,)), Step("settle", ({"outcome": "ack", "job": 1},))
     )
 
-    assert queue.peek(1)[0].payload == '"payload 1"'
+    assert transport.inspect()["jobs"] == []

@@ -11,6 +11,7 @@ import pytest
 
 import rota
 from rota.model.checkpoints import PARENT_HEADER
+from rota.model.rows import Settlement
 from rota.testing.clock import ManualClock
 
 CHILD = {"headers": {PARENT_HEADER: "1"}, "max_attempts": 2}
@@ -130,16 +131,26 @@ def test_random_calls_have_the_same_results_in_a_transaction(rota_url: str, cloc
 
 
 @pytest.mark.parametrize("max_attempts", [1, 2])
-def test_transaction_sees_its_own_checkpoint(rota_url: str, clock: ManualClock, max_attempts: int) -> None:
+def test_transaction_sees_its_own_checkpoint(sync_store: rota.Store, clock: ManualClock, max_attempts: int) -> None:
     """It refunds every attempt but the current one, and protects the job from being replaced. Contract: X1, F11."""
-    with rota.open(rota_url, clock=clock) as store:
-        job = KeyedJob(store, clock, "mail", {"max_attempts": max_attempts})
-        for _ in range(max_attempts):
-            job.call("advance")
-            job.call("claim")
+    job = KeyedJob(sync_store, clock, "mail", {"max_attempts": max_attempts})
+    for _ in range(max_attempts):
+        job.call("advance")
+        job.call("claim")
 
-        with store.transaction() as tx:
-            engine = store.session.scope(tx, False).bind(job.queue.context.engine)
-            assert engine.save_checkpoint(job.lease.claim, "step:charge", "1")
-            assert job.call("retry", tx)
-            assert job.call("replace", tx) == ("another job" if max_attempts == 1 else "refused")
+    with sync_store.transaction() as tx:
+        engine = sync_store.session.scope(tx, False).bind(job.queue.context.engine)
+        assert engine.save_checkpoint(job.lease.claim, "step:charge", "1")
+        assert job.call("retry", tx)
+        assert job.call("replace", tx) == ("another job" if max_attempts == 1 else "refused")
+
+
+def test_transaction_sees_its_own_wait(sync_store: rota.Store, clock: ManualClock) -> None:
+    """The record of a wait is a checkpoint too. Contract: X1, F11."""
+    job = KeyedJob(sync_store, clock, "mail", {})
+    job.call("claim")
+
+    with sync_store.transaction() as tx:
+        engine = sync_store.session.scope(tx, False).bind(job.queue.context.engine)
+        assert engine.settle([Settlement(job.lease.claim, "release", wake_on="signal:go")]) == [True]
+        assert job.call("replace", tx) == "refused"

@@ -147,3 +147,27 @@ def test_sweep_keeps_the_waiters_of_live_jobs(store: Any, warm_postgres_url: str
 
     with psycopg.connect(warm_postgres_url) as connection:
         assert connection.execute("SELECT job_id FROM rota.job_waiters").fetchall() == [(job_id,)]
+
+
+def test_late_ack_cannot_rely_on_a_snapshot_from_before_the_next_claim(
+    store: Any, clock: ManualClock, warm_postgres_url: str
+) -> None:
+    """Contract: T3, X2."""
+    events = store.transport("events")
+    first, _ = events.publish_many([("ada", "first"), ("ada", "second")])
+    assert events.claim().job.fail()
+    lease = events.claim(visibility=10)
+    clock.advance(11)
+    store.queue("events").redrive([first])
+    assert events.claim(min_priority=99) is None  # This notices the expired lease.
+
+    with psycopg.connect(warm_postgres_url) as connection:
+        connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
+        connection.execute("SELECT 1")
+        assert events.claim().event == "first"
+        with pytest.raises(rota.TransactionAborted, match="run it again"):
+            events.ack(lease, tx=connection)
+
+        connection.rollback()
+        with pytest.raises(rota.LeaseLost):
+            events.ack(lease, tx=connection)
