@@ -232,6 +232,8 @@ class WorkerLog(logging.Handler):
             note("worker log", [record.event, (record.error or "").partition(":")[0]])
         elif record.event == "retry_ignored":
             note("retry ignored", True)
+        elif record.event == "step_outlived_job":
+            note("outlived steps", record.step)
 
 
 class ThreadWarnings(logging.Handler):

@@ -118,6 +118,8 @@ def broken_rules(seen: Seen, setup: Choice, program: Choice, way: str) -> Iterat
         yield "sync middleware ran on the event loop"
     if leaked := set(seen.get("precision", [])) - {factors.PRECISION_AT_IMPORT}:
         yield f"a run started with a decimal precision of {leaked}"
+    if outlived := seen.get("outlived steps"):
+        yield f"step_outlived_job was logged for the awaited steps {outlived}"
     if program["own_thread"] and "warned" not in seen:
         yield "the task's own thread got no warning"
     # The jobs of a micro-batch call share its exception, and one may raise it while another's hook runs.
