@@ -114,17 +114,19 @@ def test_transaction_sees_its_own_writes(
     assert inside == outside
 
 
-def test_random_calls_have_the_same_results_in_a_transaction(rota_url: str, clock: ManualClock, seed: str) -> None:
+def test_random_calls_have_the_same_results_in_a_transaction(
+    sync_store: rota.Store, clock: ManualClock, seed: str
+) -> None:
     """Contract: X1, Q15, F11, F16."""
     rng = random.Random(seed)
     names = ["enqueue", "replace", "signal", "cancel"] * 2
     names += ["advance", "delete", "ack", "fail", "retry", "release", "heartbeat"]
-    with rota.open(rota_url, clock=clock) as store, rota.open("memory://?codec=json", clock=clock) as oracle:
+    with rota.open("memory://?codec=json", clock=clock) as oracle:
         for number in range(30):
             options = rng.choice([{}, CHILD]) | rng.choice([{}, {"expires": 5}]) | rng.choice([{}, {"unique_for": 20}])
             before, calls = ["claim", *rng.choices([*names, "claim"], k=2)], rng.choices(names, k=6)
 
-            inside = KeyedJob(store, clock, str(number), options).play(before, calls, in_transaction=True)
+            inside = KeyedJob(sync_store, clock, str(number), options).play(before, calls, in_transaction=True)
             outside = KeyedJob(oracle, clock, str(number), options).play(before, calls, in_transaction=False)
 
             assert inside == outside, (options, before, calls)
