@@ -68,7 +68,7 @@ def test_another_database_is_rejected(
         others = [psycopg.connect(empty_postgres_url)]
 
     for other in others:
-        with pytest.raises(TransactionError, match=r"only in one (file|database)"):
+        with pytest.raises(TransactionError, match=r"only in one file|is not the store's.*only in one database"):
             queue.enqueue("job", tx=other)
         other.close()
 
