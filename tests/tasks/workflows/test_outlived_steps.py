@@ -39,7 +39,7 @@ EVENT = "step_outlived_job"
 def test_each_stray_call_is_logged(
     url: str, tmp_path: Path, caplog: Any, name: str, way: str, call: str, earlier_step: bool, runs: bool
 ) -> None:
-    """The first call runs, raises or is dropped. That ends the run, so the second is always dropped."""
+    """The first call runs, raises or is dropped. That ends the run, but the second call must be logged too."""
     app, task = stray_app.app, getattr(stray_app, name)
     with rota.open(url) as store:
         app.bind(store)
@@ -79,12 +79,12 @@ def test_a_step_that_is_created_just_before_the_return_is_logged(app: rota.App, 
 
     (warning,) = logged(caplog, EVENT)
     assert (warning.levelname, warning.step, result.record().state) == ("WARNING", "mail", "done")
-    assert "await it, or join its thread" in warning.hint
+    assert "call it from the task" in warning.hint
 
 
 @MEMORY
 def test_steps_that_a_task_or_its_middleware_waits_for_are_not_logged(app: rota.App, jobs: Any, caplog: Any) -> None:
-    """This follows the warning's advice."""
+    """The first step of each task follows the warning's advice."""
     effects = list[str]()
 
     async def record(name: str) -> None:
@@ -97,10 +97,12 @@ def test_steps_that_a_task_or_its_middleware_waits_for_are_not_logged(app: rota.
 
     @app.task
     async def awaits() -> None:
+        await current_job().astep("direct", record, "direct")
         await asyncio.create_task(current_job().astep("mail", record, "awaited"))
 
     @app.task
     def joins() -> None:
+        current_job().step("direct", effects.append, "direct")
         thread = threading.Thread(target=current_job().step, args=("mail", effects.append, "joined"))
         thread.start()
         thread.join()
@@ -109,7 +111,7 @@ def test_steps_that_a_task_or_its_middleware_waits_for_are_not_logged(app: rota.
     joins.enqueue()
     app.drain()
 
-    assert (effects, logged(caplog, EVENT)) == (["awaited", "audit", "joined", "audit"], [])
+    assert (effects, logged(caplog, EVENT)) == (["direct", "awaited", "audit", "direct", "joined", "audit"], [])
 
 
 class SlowStep:
@@ -155,7 +157,7 @@ def test_an_awaited_step_that_outlasts_an_interruption_is_not_logged(
 ) -> None:
     """With `returns`, the task swallows its cancellation, and does so before the step begins, as F9 requires."""
     step, handlers = SlowStep(is_late=returns), list[Any]()
-    # Short leases and timeouts could expire before the step has begun on a busy machine.
+    # Renew often, and later advance the event loop's clock: a short lease or timeout could expire on a busy machine.
     monkeypatch.setattr(heartbeat, "RENEWAL_FRACTION", 0.005)
 
     @app.task(timeout=FOREVER, backoff=3600)

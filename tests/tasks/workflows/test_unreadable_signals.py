@@ -80,7 +80,7 @@ def test_following_the_advice_for_a_signal_of_the_wrong_type(
 
     def receive_approval() -> bool:
         if is_fixed:  # A wider type alone would take "no" for an approval.
-            return current_job().receive(rota.Signal[Any]("approved", bool | int | str), timeout=86400) in (True, 1)
+            return current_job().receive(rota.Signal[Any]("approved", bool | int | str), timeout=86400) == 1
         return bool(current_job().receive(rota.Signal("approved", bool), timeout=86400))
 
     @app.task(backoff=1)
