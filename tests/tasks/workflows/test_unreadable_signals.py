@@ -6,15 +6,10 @@ import pytest
 
 import rota
 from rota import current_job
+from support.drain import drain
 from support.workers import MEMORY
 
 pytestmark = MEMORY
-
-
-def run_all_attempts(app: rota.App, jobs: Any) -> None:
-    for _ in range(5):
-        app.drain(raises=False)
-        jobs.clock.advance(100)
 
 
 @pytest.mark.parametrize(
@@ -59,7 +54,7 @@ def test_a_cancelled_saga_does_not_skip_a_signal_that_only_new_workers_can_read(
 
     assert result.cancel()
     next_workers += workers.split()
-    run_all_attempts(app, jobs)
+    drain(app, jobs.clock)
     if dies:
         assert (undone, result.record().state) == ([], "dead")
         jobs.store.queue().redrive([result.id])
@@ -101,10 +96,10 @@ def test_following_the_advice_for_a_signal_of_the_wrong_type(
     assert queue.signal(result.id, "approved", value)
     app.drain(raises=False)
     if cancelled == "when dead":
-        run_all_attempts(app, jobs)
+        drain(app, jobs.clock)
     if cancelled:
         assert result.cancel()
-    run_all_attempts(app, jobs)
+    drain(app, jobs.clock)
     assert (effects, result.record().state) == (["charge"], "dead")
     assert "signal 'approved' does not match its annotation" in result.record().last_error
 
