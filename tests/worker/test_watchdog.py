@@ -21,6 +21,7 @@ from support.workers import (
     HandlerApp,
     as_style,
     counts,
+    logged,
     record,
 )
 
@@ -91,7 +92,7 @@ def test_hung_threads_are_replaced_up_to_a_limit(store: rota.Store, running: Any
 
 @pytest.mark.parametrize("blocks_loop", [True, False])
 def test_unstoppable_async_handler_loses_its_job(
-    store: rota.Store, running: Any, blocks_loop: bool, monkeypatch: Any
+    store: rota.Store, running: Any, blocks_loop: bool, monkeypatch: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(policy, "MAX_OVERRUN", 0)
     app, proceed, queue = HandlerApp(store), threading.Event(), store.queue("q", backoff=600)
@@ -108,6 +109,7 @@ def test_unstoppable_async_handler_loses_its_job(
     proceed.set()
     until(lambda: not app.health().queues[0].running)
     assert (record(queue, job_id).state, record(queue, job_id).last_error) == ("pending", "timed out after 0.1 s")
+    assert "blocking the event loop" in until(lambda: logged(caplog, "handler_hung"))[0].hint
 
 
 def test_handler_that_returns_before_the_loop_can_cancel_it_succeeds(store: rota.Store, monkeypatch: Any) -> None:

@@ -40,6 +40,11 @@ def read_inline_code(page: str, pattern: str) -> list[str]:
     return re.findall(f"`({pattern})`", (DOCS / page).read_text(encoding="utf-8"))
 
 
+def read_prose(page: str) -> str:
+    """Return a page as one line, without its block quote and bold markers."""
+    return " ".join(re.sub(r"(?m)^>|\*\*", "", (DOCS / page).read_text(encoding="utf-8")).split())
+
+
 def run_to_the_end(app: rota.App, jobs: Jobs) -> None:
     """Run every job, skipping over delays and waits."""
     app.drain(raises=False)

@@ -146,8 +146,9 @@ class SqliteTransaction(BaseTransaction):
             raise self._aborted("an earlier operation failed")
         if not self._in_transaction():
             raise TransactionError(
-                f"{self._writer.file.path}: the transaction was ended through tx.connection: let its block end it, "
-                "or call tx.rollback()"
+                f"{self._writer.file.path}: the transaction was ended through tx.connection, so its earlier writes may "
+                "be committed, and a retry would repeat them: change the code so that only the with block or "
+                "tx.rollback() ends it"
             )
         self._undo_partial_operation()
         try:
