@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -17,6 +18,7 @@ from typing import Any
 from urllib.request import urlopen
 
 import pytest
+from redis import Redis
 from runner import read_blocks
 
 import rota
@@ -285,6 +287,38 @@ def test_the_celery_forwarder_passes_each_order_on_once_despite_outages_and_cras
         worker.wait(WAIT_TIMEOUT)
 
     assert sorted((tmp_path / "charged").read_text().split()) == ["0", "1", "2", "3"]
+
+
+REMINDERS = """
+import os, celery, rota.contrib.celery
+
+app = celery.Celery("shop", broker=os.environ["BROKER"])
+
+@app.task(bind=True)
+def remind(self):
+    raise self.retry(countdown=3600)
+"""
+SEND_REMINDERS = "from shop import remind; remind.delay(); remind.apply_async(countdown=3600, queue='mail')"
+
+
+def test_switching_celerys_broker_moves_the_tasks_that_empty_queues_hide(tmp_path: Path, redis_url: str) -> None:
+    page, url = (DOCS / "integrations/celery.md").read_text(encoding="utf-8"), f"sqlite:///{tmp_path / 'shop.db'}"
+    (migrate,) = re.findall(r"gracefully.*Even if the queues looked empty.*?`(celery .*?) redis:", page, re.DOTALL)
+    (tmp_path / "shop.py").write_text(REMINDERS)
+    with running(["-c", SEND_REMINDERS], tmp_path, BROKER=redis_url) as sender:
+        assert sender.wait(WAIT_TIMEOUT) == 0
+
+    command = "-m celery -A shop worker --concurrency 1 --queues celery,mail --without-mingle --without-gossip -l INFO"
+    with running(command.split(), tmp_path, BROKER=redis_url) as worker, Redis.from_url(redis_url) as redis:
+        until(lambda: (tmp_path / "log").read_text().count("received") == 3)  # Both tasks, and the retry.
+        assert not redis.exists("celery", "mail")
+        worker.terminate()
+        worker.wait(WAIT_TIMEOUT)
+    with running(["-m", *migrate.split(), redis_url, f"rota+{url}"], tmp_path, BROKER=f"rota+{url}") as mover:
+        assert mover.wait(WAIT_TIMEOUT) == 0
+
+    with rota.open(url) as store:
+        assert [len(store.queue(name).jobs()) for name in ("celery", "mail")] == [1, 1]
 
 
 def test_job_logs_do_not_silence_a_producer(tmp_path: Path) -> None:

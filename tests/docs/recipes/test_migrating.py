@@ -97,7 +97,7 @@ def test_waiting_rq_jobs_need_their_functions_unchanged(
 ) -> None:
     guide = read_prose("migrating/rq.md")
     assert "Until RQ has drained, change nothing else in the function or its callbacks" in guide
-    assert "If the function uses RQ's API, convert a copy instead" in guide
+    assert "If the function uses RQ's API, leave it undecorated and convert a copy" in guide
     (tmp_path / "shop.py").write_text(RQ_SHOP + functions)
 
     done = run_script(tmp_path, SWITCH_FROM_RQ, valkey_url.partition("?")[0].replace("valkey:", "redis:"))
@@ -160,7 +160,7 @@ def test_waiting_celery_retries_chains_and_callbacks_need_their_task_unchanged(
     tmp_path: Path, is_forwarded: bool, paid: list[int], effects: list[str]
 ) -> None:
     page = "migrating/celery.md"
-    assert "chain or chord, has callbacks, or uses its ID as an idempotency key, leave it unchanged" in read_prose(page)
+    assert "chord, has or is a callback, or uses its ID as an idempotency key, leave it unchanged" in read_prose(page)
     (tmp_path / "jobs.py").write_text(NATIVE_CHARGE)
     (tmp_path / "shop.py").write_text(read_block(page, "WEEK") if is_forwarded else CELERY_UNCHANGED)
 
