@@ -48,6 +48,11 @@ class _FaultyQueue:
         self._queue = queue
         self._faults = faults
 
+    @property
+    def __class__(self) -> type:
+        """Pass the type check of a transaction, whose own operations are neither counted nor failed."""
+        return type(self._queue)
+
     def for_worker(self) -> _FaultyQueue:
         view = self._queue.for_worker()
         return self if view is self._queue else _FaultyQueue(view, self._faults)

@@ -1,9 +1,22 @@
-"""Workflows for the tests of the CLI and the dashboard."""
+"""Steps and workflows that several tests share."""
 
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import rota
+
+# The ways to run a function that returns None as a named step of the current job.
+STEP_KINDS: dict[str, Callable[[str, Callable[[], None]], object]] = {
+    "step": lambda name, function: rota.current_job().step(name, function),
+    "parallel": lambda name, function: rota.current_job().parallel({name: function}),
+    "loop": lambda name, function: rota.current_job().loop(name, lambda cursor: function(), 0),
+}
+
+
+def refuse() -> None:
+    """Fail a step or a job without a retry."""
+    raise rota.Fail("refused")
 
 
 def start_review(store: rota.Store) -> tuple[rota.App, rota.Result[bool | None]]:

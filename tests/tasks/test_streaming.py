@@ -130,6 +130,23 @@ def test_finished_steps_do_not_emit_again_and_transactions_keep_their_entries(ap
     assert entries(result) == [(1, "first"), (1, "booked"), (2, "rolled back"), (2, "last")]
 
 
+def test_the_entries_of_an_atomic_step_commit_with_it(app: rota.App) -> None:
+    """If the worker died before a later flush, the replay would skip the step, and its entries would be lost."""
+    with app.testing() as jobs:
+
+        @app.task(keep_done=60)
+        def flow() -> None:
+            job = rota.current_job()
+            job.step("book", rota.atomic(jobs.store.transaction)(lambda tx: job.emit("booked")))
+            if job.attempts == 1:
+                jobs.clock.advance(3600)
+
+        result = flow.enqueue()
+        app.drain()
+
+        assert entries(result) == [(1, "booked")]
+
+
 def test_cancelling_a_job_ends_its_stream_and_its_appends(app: rota.App) -> None:
     @app.task
     def answer() -> None:

@@ -1,14 +1,17 @@
 """Sagas whose replay does not reach all of their stored steps. Contract: F16."""
 
 import asyncio
-from contextlib import nullcontext
+from collections.abc import Callable
+from contextlib import nullcontext, suppress
 from typing import Any
 
 import pytest
 
 import rota
 from rota import current_job
+from support.drain import drain
 from support.workers import logged
+from support.workflows import refuse
 
 pytestmark = pytest.mark.parametrize("engine", ["memory"], indirect=True)
 
@@ -128,3 +131,109 @@ def test_a_new_step_that_fails_in_front_of_stored_ones_is_logged(app: rota.App, 
     app.drain()
 
     assert [record.step for record in logged(caplog, "step_not_replayed")] == ["room"]
+
+
+def fail_outside_the_steps(job: rota.CurrentJob) -> None:
+    raise ConnectionError
+
+
+def fail_twice(job: rota.CurrentJob) -> None:
+    try:
+        raise ConnectionError
+    finally:
+        job.step("alert", refuse)
+
+
+def fail_in_a_group(job: rota.CurrentJob) -> None:
+    raise ExceptionGroup("steps", job.parallel({"ship": refuse}, errors="return"))
+
+
+def finish_a_handler(job: rota.CurrentJob) -> None:
+    try:
+        raise ConnectionError
+    except ConnectionError:
+        with job.shield():
+            job.step("alert", int)
+
+
+# What precedes a step, and whether a replay may then miss that step although the code is unchanged.
+PRELUDES: dict[str, tuple[Callable[[Any], object], bool]] = {
+    "nothing": (lambda job: None, False),
+    "a failed step": (lambda job: job.step("ship", refuse), False),
+    "a failed child": (lambda job: job.gather("ship", [rota.JobSpec({}, name="refuse")]), False),
+    "a group of failed steps": (fail_in_a_group, False),
+    "a handler that has ended": (finish_a_handler, False),
+    "an outside error": (fail_outside_the_steps, True),
+    "an outside error and a failed step": (fail_twice, True),
+}
+
+
+@pytest.mark.parametrize("kind", ["step", "parallel", "loop", "gather"])
+@pytest.mark.parametrize("prelude", PRELUDES)
+def test_only_work_that_followed_an_outside_error_may_be_missed(
+    app: rota.App, jobs: Any, prelude: str, kind: str, caplog: Any
+) -> None:
+    (precede, may_be_missed), is_removed = PRELUDES[prelude], False
+    app.task(refuse)
+
+    @app.task
+    def book() -> None:
+        job = current_job()
+        with suppress(Exception):
+            try:
+                precede(job)
+            finally:
+                if not is_removed:
+                    ADDITIONS[kind](job)
+        job.sleep("wait", 3600)
+
+    result = book.enqueue()
+    app.drain(raises=False)
+    is_removed = True
+    result.cancel()
+    app.drain(raises=False)
+
+    if may_be_missed:
+        assert result.record() is None
+    else:
+        assert result.record().last_error.startswith("no cleanup ran")
+    assert len(logged(caplog, "step_not_replayed")) == may_be_missed
+
+
+def test_a_step_that_a_handler_has_only_replayed_must_still_be_reached(app: rota.App, jobs: Any) -> None:
+    runs = iter(["healthy", "failing", "changed"])
+
+    @app.task
+    def book() -> None:
+        job, run = current_job(), next(runs)
+        with suppress(ConnectionError):
+            try:
+                if run == "failing":
+                    raise ConnectionError
+            finally:
+                if run != "changed":
+                    job.step("room", int)
+        job.sleep("wait", 3600)
+
+    result = book.enqueue()
+    app.drain()
+    jobs.store.queue().run_now(result.id)
+    app.drain()
+    result.cancel()
+    app.drain(raises=False)
+
+    assert "did not replay the stored step 'room'" in result.record().last_error
+
+
+def test_a_removed_step_is_not_logged_if_nothing_has_gone_wrong(app: rota.App, jobs: Any, caplog: Any) -> None:
+    names = iter(["old", "new"])
+
+    @app.task
+    def book() -> None:
+        current_job().step(next(names), int)
+        current_job().sleep("wait", 1)
+
+    book.enqueue()
+    drain(app, jobs.clock)
+
+    assert (jobs.records(), logged(caplog, "step_not_replayed")) == ([], [])

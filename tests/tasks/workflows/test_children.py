@@ -13,7 +13,9 @@ import pytest
 import rota
 from rota import current_job
 from rota.engines.memory.queue import MemoryQueue
+from support.drain import drain
 from support.faults import Faults
+from support.workers import MEMORY
 
 
 @pytest.fixture
@@ -333,3 +335,194 @@ def test_purging_done_jobs_does_not_fail_a_gather(
     jobs.store.queue("other").resume()
     app.drain()
     assert result.get(0) == ["2030-01-01", "2030-01-02"]
+
+
+@MEMORY
+@pytest.mark.parametrize("ending", ["returned", "raised", "cancelled"])
+def test_a_replay_keeps_the_outcome_of_a_child_that_was_purged_since(
+    app: rota.App, jobs: Any, child: Any, broken: set[int], ending: str
+) -> None:
+    """Contract: F8, F16."""
+    seen = []
+    broken.add(1)
+
+    @app.task
+    def parent() -> None:
+        job = current_job()
+        if ending == "cancelled" and jobs.records("dead"):
+            result.cancel()
+        try:
+            seen.extend(job.gather("days", [child.item(1)], errors="return" if ending == "returned" else "raise"))
+        except rota.ChildFailed as failure:
+            seen.append(failure)
+        except rota.Cancelled as cancelled:
+            seen.extend(cancelled.outcomes)
+        with job.shield():
+            job.sleep("replay", 1)
+
+    result = parent.enqueue()
+    app.drain(raises=False)
+    assert jobs.store.queue().purge("dead") == 1
+    seen.clear()
+    drain(app, jobs.clock)
+
+    assert ["KeyError" in str(failure) for failure in seen] == [True]
+
+
+@MEMORY
+def test_an_uncaught_failure_reports_only_the_child(app: rota.App, jobs: Any, child: Any, broken: set[int]) -> None:
+    """Contract: F8."""
+    broken.add(1)
+    result = app.task(name="parent")(lambda: current_job().gather("days", [child.item(1)])).enqueue()
+    app.drain(raises=False)
+
+    assert result.record().state == "dead"
+    assert result.record().last_error.startswith("a child of gather 'days' is dead")
+
+
+@MEMORY
+@pytest.mark.parametrize(
+    ("before", "after", "state"),
+    [
+        ([("a", 1)], [("a", 2)], "done"),
+        ([("a", 1), ("b", 2)], [("c", 1), ("b", 2)], "done"),
+        ([("a", [1, 2]), ("b", {"x": 1, "y": 2})], [("a", [2, 1]), ("b", {"y": 2, "x": 1})], "done"),
+        ([("a", 1), ("b", 1)], [("b", 1), ("a", 1)], "dead"),
+        ([("b", 1), ("a", 1)], [("a", 1), ("b", 1)], "dead"),
+    ],
+)
+def test_items_may_change_unless_their_results_could_be_mixed_up(
+    app: rota.App, jobs: Any, before: Any, after: Any, state: str
+) -> None:
+    """Contract: F9."""
+    tasks, runs = {name: app.task(name=name)(lambda value: None) for name in "abc"}, iter([before, after])
+
+    @app.task(keep_done=60)
+    def parent() -> None:
+        current_job().gather("all", [tasks[name].item(value) for name, value in next(runs)])
+
+    result = parent.enqueue()
+    app.drain(raises=False)
+
+    assert result.record().state == state
+
+
+@MEMORY
+def test_results_are_typed_if_the_parent_knows_the_task(app: rota.App, jobs: Any, child: Any) -> None:
+    """Contract: F8."""
+    results, items = [], [child.item(1), app.by_name("count", queue="remote").item()]
+    app.task(name="parent")(lambda: results.extend(current_job().gather("all", items))).enqueue()
+    app.drain()
+    jobs.store.queue("remote").claim_one().ack(7)
+    app.drain()
+
+    assert results == [date(2030, 1, 1), 7]
+
+
+@MEMORY
+@pytest.mark.parametrize(
+    ("levels", "is_refused"),
+    [
+        ("ordered/a > plain/a", False),
+        ("ordered/a > ordered/", False),
+        ("ordered/ > ordered/a", False),
+        ("plain/a > ordered/a", False),
+        ("plain/ > plain/ > ordered/a", False),
+        ("ordered/a > plain/a ordered/b", True),
+    ],
+)
+def test_only_a_wait_between_ordered_groups_is_refused(app: rota.App, jobs: Any, levels: str, is_refused: bool) -> None:
+    """Each level lists jobs as `queue/group`, and gathers the next level. Contract: F10."""
+    app.queue("ordered", ordered=True)
+    app.queue("plain")
+
+    def items(levels: str) -> list[Any]:
+        first, _, rest = levels.partition(" > ")
+        places = (place.split("/") for place in first.split())
+        return [flow.using(queue=queue, group=group or None).item(rest) for queue, group in places]
+
+    @app.task
+    def flow(levels: str) -> None:
+        current_job().gather("next", items(levels))
+
+    app.enqueue_many(items(levels))
+    app.drain(raises=False)
+
+    assert ["could deadlock" in job.last_error for job in jobs.records() if job.state != "done"] == [True] * is_refused
+
+
+@pytest.mark.parametrize(("engine", "partitions", "wakes"), [("memory", 1, 1), ("valkey", 4, 6)], indirect=["engine"])
+def test_groups_share_a_wake_job_unless_the_queue_is_partitioned(
+    app: rota.App, jobs: Any, child: Any, partitions: int, wakes: int
+) -> None:
+    """Contract: F8, F13."""
+    app.queue("parts", partitions=partitions)
+    items = [child.using(queue="parts", group=name).item(1) for name in "abcdef"]
+    app.task(name="parent")(lambda: current_job().gather("all", items)).enqueue()
+    app.drain_one()
+    for job in jobs.store.queue("parts").claim_batch("worker", 6):
+        job.ack()
+
+    assert [job.name for job in jobs.records("pending")].count("rota.wake") == wakes
+
+
+@MEMORY
+def test_an_expired_child_leaves_its_siblings_their_results(app: rota.App, jobs: Any, child: Any, start: Any) -> None:
+    """Contract: F8."""
+    result = start([child.using(queue="unserved", expires=60).item(day) for day in (1, 2)], errors="return")
+    jobs.store.queue("unserved").claim_one().ack("2030-01-01")
+    jobs.clock.advance(60)
+    app.drain()
+
+    done, expired = result.get(0)
+    assert done == "2030-01-01"
+    assert "expired" in expired
+
+
+@MEMORY
+@pytest.mark.parametrize("expires", [None, 86_400])
+def test_a_parent_checks_hourly_unless_a_live_child_expires_sooner(
+    app: rota.App, jobs: Any, child: Any, start: Any, expires: int | None
+) -> None:
+    """Contract: F8."""
+    result = start([child.using(expires=60).item(1), child.using(delay=10_000, expires=expires).item(2)])
+    jobs.clock.advance(3600)
+    app.drain_one()
+
+    assert result.record().run_at == jobs.clock.now() + 3600
+
+
+@MEMORY
+@pytest.mark.parametrize(("is_cancelled", "sleep", "check"), [(False, 10, 60), (True, 10, 11), (True, 600, 60)])
+def test_a_parent_polls_for_a_redriven_child(
+    app: rota.App, jobs: Any, is_cancelled: bool, sleep: int, check: int
+) -> None:
+    """Contract: F8, F16."""
+    errors = [rota.Fail]
+
+    @app.task(priority=1)
+    def child() -> None:
+        current_job().step("charge", int)
+        if errors:
+            raise errors.pop()
+        with current_job().shield():
+            current_job().sleep("rest", sleep)
+
+    result = app.task(name="parent")(lambda: current_job().gather("all", [child.item()])).enqueue()
+    app.drain(raises=False)
+    if is_cancelled:
+        result.cancel()
+    else:
+        jobs.store.queue().redrive([job.id for job in jobs.records("dead")])
+    app.drain()
+
+    assert result.record().run_at == jobs.clock.now() + check
+
+
+@MEMORY
+def test_the_first_delivery_of_a_plain_child_reads_no_checkpoints(app: rota.App, jobs: Any, child: Any) -> None:
+    """Contract: F15."""
+    calls = Faults(jobs.store).calls
+    app.task(name="parent")(lambda: current_job().gather("all", [child.item(1)])).enqueue()
+
+    assert [(app.drain_one(), calls["checkpoints"]) for _ in range(2)] == [(True, 1)] * 2

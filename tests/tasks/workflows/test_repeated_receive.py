@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.tasks.workflows import calls
 
 paid = rota.Signal("paid", str)
 
@@ -77,3 +78,19 @@ def test_receive_repeats_only_once(app: rota.App, jobs: Any) -> None:
 
     assert seen == ["payment", "payment"]
     assert "used twice" in result.record().last_error
+
+
+def test_a_repeated_receive_does_not_count_towards_the_limit_of_names(
+    app: rota.App, jobs: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(calls, "MAX_NAMES", 1)
+
+    @app.task
+    def order() -> list[str | None]:
+        with rota.current_job().shield():
+            return [rota.current_job().receive(paid, timeout=0) for _ in range(2)]
+
+    result = order.enqueue()
+    app.drain()
+
+    assert result.get(0) == [None, None]

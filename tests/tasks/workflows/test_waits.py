@@ -77,9 +77,8 @@ def test_a_signal_that_beats_the_stored_timeout_wins(app: rota.App, jobs: Any) -
         return current_job().receive(DUE, timeout=0)
 
     result = flow.enqueue()
-    app.drain()
 
-    assert result.get(0) == DAY
+    assert (app.drain(), result.get(0)) == (1, DAY)
 
 
 def test_a_signal_of_the_wrong_type_is_refused(jobs: Any, review: Any) -> None:
@@ -315,3 +314,24 @@ def test_following_the_advice_for_a_datetime_wakes_at_that_time(app: rota.App, j
         jobs.clock.advance(1800)
 
     assert result.get(0) == when
+
+
+@MEMORY
+@pytest.mark.parametrize("ending", ["open", "timed out", "cancelled"])
+def test_a_signal_that_was_not_sent_is_not_logged(app: rota.App, jobs: Any, ending: str, caplog: Any) -> None:
+    """Contract: F7."""
+
+    @app.task
+    def flow() -> None:
+        job = current_job()
+        job.sleep("rest", 0, until=DUE)
+        if ending == "cancelled":
+            result.cancel()
+        if ending != "open" and job.attempts == 1:
+            job.receive(DUE, timeout=0)
+            raise rota.Retry(delay=0)
+
+    result = flow.enqueue()
+    app.drain()
+
+    assert (result.record(), logged(caplog, "signal_not_received")) == (None, [])
