@@ -10,11 +10,13 @@ import threading
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 import rota
 from rota.client import transfer
+from rota.engines.memory.queue import MemoryQueue
 from rota.model.output import TRUNCATED
 from rota.testing import ManualClock
 from support.faults import Faults
@@ -224,6 +226,17 @@ def test_log_lines_never_hold_up_a_job(app: rota.App, error: Exception, acks: bo
 
     assert result.record().state == "done"
     assert len([name for name in calls if name != "rota-output"]) == 1
+
+
+@MEMORY
+def test_log_lines_do_not_fail_an_atomic_step(app: rota.App, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Contract: O4."""
+    monkeypatch.setattr(MemoryQueue, "save_output", Mock(side_effect=rota.EngineFull("full")))
+    book = rota.atomic(app.store.transaction)(lambda tx: logger.info("line"))
+    result = app.task(name="flow")(lambda: rota.current_job().step("book", book)).enqueue()
+    app.drain()
+
+    assert result.record().state == "done"
 
 
 class Reversed:

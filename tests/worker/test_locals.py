@@ -21,7 +21,7 @@ ENDINGS: dict[str, Callable[[Any, Any], Any]] = {
     "step": lambda job, fail: job.astep("a", fail),
     "last attempt": lambda job, fail: job.astep("a", fail),
     "parallel": lambda job, fail: job.aparallel({"a": fail, "b": fail}),
-    "mistake in parallel": lambda job, fail: job.aparallel({"a": int}),
+    "mistake in parallel": lambda job, fail: job.aparallel({"a": lambda: job.astep("nested", fail)}),
     "sleep": lambda job, fail: job.asleep("a", FOREVER),
     "cancel": lambda job, fail: job.asleep("a", FOREVER),
     "timeout": lambda job, fail: asyncio.sleep(FOREVER),

@@ -104,27 +104,29 @@ def test_a_version_keeps_a_fix_from_repeating_work(
     assert [job.id for job in jobs.records() if job.state != "done"] == [dead.id]
 
 
-def test_numbering_the_sleeps_of_new_jobs_delays_no_older_job(app: rota.App, jobs: Any) -> None:
-    waited, start = [], jobs.clock.now()
+@pytest.mark.parametrize("has_version", [True, False])
+def test_a_version_keeps_numbered_sleeps_from_starting_over(app: rota.App, jobs: Any, has_version: bool) -> None:
+    is_fixed = False
 
-    @app.task
-    def wait(days: int, version: int = 1) -> None:
+    @app.task(keep_done=7 * DAY)
+    def wait(days: int, version: int = 1) -> int:
+        start = current_job().step("start", jobs.clock.now)
         for day in range(days):
-            current_job().sleep(f"day {day}" if version >= 2 else "day", DAY)
-        waited.append(round((jobs.clock.now() - start) / DAY))
+            current_job().sleep(f"day {day}" if is_fixed and (version >= 2 or not has_version) else "day", DAY)
+        return round((jobs.clock.now() - start) / DAY)
 
     dead = wait.enqueue(2)
     drain(app, jobs.clock)
-    start = jobs.clock.now()
-    wait.enqueue(1)
+    healthy = wait.enqueue(1)
     app.drain()
     assert "put a counter in the name" in dead.record().last_error
     assert NEW_JOBS_ONLY in dead.record().last_error
 
-    wait.enqueue(2, version=2)
+    is_fixed = True
+    new = wait.enqueue(2, version=2)
     drain(app, jobs.clock)
 
-    assert waited == [1, 2]
+    assert (healthy.get(0), new.get(0)) == (1 if has_version else 2, 2)
 
 
 @pytest.mark.parametrize("has_version", [True, False])

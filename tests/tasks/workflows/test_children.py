@@ -13,6 +13,7 @@ import pytest
 import rota
 from rota import current_job
 from rota.engines.memory.queue import MemoryQueue
+from rota.tasks.workflows import progress
 from support.drain import drain
 from support.faults import Faults
 from support.workers import MEMORY
@@ -526,3 +527,25 @@ def test_the_first_delivery_of_a_plain_child_reads_no_checkpoints(app: rota.App,
     app.task(name="parent")(lambda: current_job().gather("all", [child.item(1)])).enqueue()
 
     assert [(app.drain_one(), calls["checkpoints"]) for _ in range(2)] == [(True, 1)] * 2
+
+
+@MEMORY
+def test_children_without_names_can_be_told_from_the_others(app: rota.App, jobs: Any, start: Any) -> None:
+    """Contract: F9."""
+    items = [rota.JobSpec(7, queue="remote"), rota.JobSpec(7, queue="remote", name="count")]
+    result = start(items)
+    items.reverse()
+    jobs.store.queue().run_now(result.id)
+    app.drain(raises=False)
+
+    assert result.record().last_error.startswith("gather 'days' has its tasks in a different order")
+
+
+@MEMORY
+def test_results_count_towards_the_size_limit_as_utf8(
+    app: rota.App, start: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Contract: F9."""
+    monkeypatch.setattr(progress, "MAX_BYTES", 3000)
+
+    assert start([app.task(name="text")(lambda: "é" * 1000).item()]).get(0) == ["é" * 1000]

@@ -120,7 +120,7 @@ def test_an_unfinished_compensation_leaves_a_dead_letter(
 
 @pytest.mark.parametrize("is_chained", [False, True])
 def test_a_drain_inside_a_cleanup_shields_no_other_job(run_cancelled: Start, is_chained: bool) -> None:
-    shipped = []
+    shipped, results = [], []
 
     def inner() -> None:
         current_job().step("ship", shipped.append, 1)
@@ -135,7 +135,6 @@ def test_a_drain_inside_a_cleanup_shields_no_other_job(run_cancelled: Start, is_
             finally:
                 results.append(run_cancelled(inner))
 
-    results: list[Any] = []
     run_cancelled(outer)
 
     assert (shipped, [result.record() for result in results]) == ([], [None])
@@ -209,23 +208,21 @@ def test_an_interrupted_failure_handler_is_logged_once(
     assert (steps, result.record()) == (["grace period"] if failure else [], None)
 
 
-@pytest.mark.parametrize("ending", ["snooze", "lost lease"])
-def test_a_cancelled_plain_child_is_not_delivered_again(app: rota.App, jobs: Any, ending: str) -> None:
+@pytest.mark.parametrize(("ending", "max_attempts"), [("release", 1), ("lost lease", 1), ("retry", 3)])
+def test_a_plain_child_that_was_cancelled_on_another_worker_does_not_run_again(
+    app: rota.App, jobs: Any, ending: str, max_attempts: int
+) -> None:
     calls = []
+    child = app.task(name="child", max_attempts=max_attempts)(lambda: calls.append(1))
+    app.task(name="parent")(lambda: current_job().gather("all", [child.item()], errors="return")).enqueue()
+    app.drain_one()
 
-    @app.task(max_attempts=1)
-    def child() -> None:
-        calls.append(1)
-        if len(calls) == 1:
-            result.cancel()
-            if ending == "snooze":
-                raise rota.Snooze(0)
-            jobs.clock.advance(3600)
-
-    result = app.task(name="parent")(lambda: current_job().gather("all", [child.item()])).enqueue()
+    claimed = jobs.store.queue().claim_one()
+    assert child.get_result(claimed.id).cancel()
+    jobs.clock.advance(600) if ending == "lost lease" else getattr(claimed, ending)()
     drain(app, jobs.clock)
 
-    assert (calls, jobs.records()) == ([1], [])
+    assert (calls, jobs.records()) == ([], [])
 
 
 def test_a_request_while_the_children_are_being_prepared_keeps_them_from_starting(app: rota.App, jobs: Any) -> None:

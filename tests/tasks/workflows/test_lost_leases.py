@@ -64,6 +64,8 @@ def test_no_step_starts(worker: Worker, kind: str) -> None:
 
 @pytest.mark.parametrize("kind", STEP_KINDS)
 def test_giving_up_is_not_a_failure_of_the_step(worker: Worker, kind: str) -> None:
+    errors: list[str] = []
+
     def export() -> None:
         if worker.stall_once():
             raise rota.Fail("interrupted")
@@ -74,7 +76,6 @@ def test_giving_up_is_not_a_failure_of_the_step(worker: Worker, kind: str) -> No
         finally:
             errors.extend(step.error for step in worker.store.queue().steps(current_job().id) if step.error)
 
-    errors: list[str] = []
     job_id = worker.run(flow)
 
     assert (errors, worker.store.get_job(job_id).state) == ([], "done")

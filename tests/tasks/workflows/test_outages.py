@@ -117,12 +117,17 @@ def test_a_redelivered_child_keeps_its_last_attempt(app: rota.App, jobs: Any, fa
     assert result.get(0) == [7]
 
 
-def test_an_outage_only_postpones_the_cleanup(app: rota.App, jobs: Any, faults: Faults) -> None:
+@pytest.mark.parametrize("operation", ["signal", "spend"])
+def test_an_outage_only_postpones_the_cleanup(app: rota.App, jobs: Any, faults: Faults, operation: str) -> None:
     refunds = []
+    jobs.store.set_limit("tokens", rate="100/s burst 100")
+    app.queue("default", limits=["tokens"])
 
     @app.task
     def saga() -> None:
         try:
+            current_job().step("charge", int)
+            current_job().spend("tokens", 1)
             current_job().sleep("wait", 3600)
         except rota.Cancelled:
             current_job().step("refund", refunds.append, 1)
@@ -131,7 +136,7 @@ def test_an_outage_only_postpones_the_cleanup(app: rota.App, jobs: Any, faults: 
     result = saga.enqueue()
     app.drain()
     result.cancel()
-    faults.fail_times("signal", 1, rota.EngineFull("full"))
+    faults.fail_times(operation, 1, rota.EngineFull("full"))
     app.drain()
     assert refunds == []
     drain(app, jobs.clock)
