@@ -6,8 +6,9 @@
 from __future__ import annotations
 
 import itertools
+import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -17,9 +18,9 @@ import rota
 from rota.tasks.spending import PAUSE_AHEAD
 from rota.worker import watchdog
 from support.wait import FOREVER, until
-from support.workers import WorkerThread
+from support.workers import SQLITE, WorkerThread
 from tasks import spending_app
-from tasks.spending_app import RATE, TIMEOUTS, app, days_of_debt, take_notes, wait_for_refusal_or_charge
+from tasks.spending_app import RATE, TIMEOUTS, TOKENS_PER_SECOND, app, days_of_debt, take_notes, wait_for_refusal_or_charge
 
 EVERY_EXECUTOR = pytest.mark.parametrize(
     "executor",
@@ -120,6 +121,46 @@ def test_a_first_call_beyond_half_of_the_timeout_is_released_without_a_charge(ex
         assert wait_for_refusal_or_charge(app.store) == "refused"
         job = result.record()
         assert (job.state, job.attempts, job.releases, take_notes()) == ("pending", 0, 1, [])
+
+
+@pytest.mark.long
+@SQLITE
+def test_the_guides_timeout_lets_urgent_jobs_finish_under_a_backlog(url: str) -> None:
+    """The urgent jobs spend after their neighbours. The backlog would last for longer than a test may take."""
+    workers, slots, estimate = 2, 3, 300
+    longest_wait = estimate * workers * slots / TOKENS_PER_SECOND
+    paid: list[int] = []
+
+    def summarize() -> None:
+        rota.current_job().spend("tokens", estimate)
+
+    def answer(number: int) -> None:
+        time.sleep(0.1)
+        summarize()
+        paid.append(number)
+
+    @contextmanager
+    def deploy(timeout: float) -> Iterator[rota.App]:
+        with ExitStack() as stack:
+            for _ in range(workers):
+                release = rota.App(store, task_defaults={"keep_done": FOREVER})
+                release.queue("default", limits=["tokens"], concurrency=slots)
+                release.task(name="summarize")(summarize)
+                release.task(name="answer", priority=10, timeout=timeout)(answer)
+                stack.callback(WorkerThread(release).stop)
+            yield release
+
+    with rota.open(url) as store:
+        store.set_limit("tokens", rate=RATE)
+        with deploy(timeout=longest_wait / 3) as old:
+            old.enqueue_many([old.by_name("summarize").item()] * 1_000)
+            urgent = old.enqueue_many(old.by_name("answer").item(number=number) for number in range(3))
+            until(lambda: any(result.record().releases for result in urgent))
+        with deploy(timeout=3 * longest_wait):
+            until(lambda: all(result.record().state == "done" for result in urgent))
+
+        assert sorted(paid) == [0, 1, 2]
+        assert store.queue().stats().pending > 500
 
 
 @EVERY_EXECUTOR

@@ -176,6 +176,59 @@ def test_last_attempts_after_ordinary_failures_run_concurrently(store: rota.Stor
     assert queue.stats().dead == 0
 
 
+GALLERY_APP = """
+import os, signal, sys, time
+from functools import partial
+from pathlib import Path
+import rota
+
+app = rota.App(sys.argv[1])
+
+def note(text):
+    with open("notes", "a") as file:
+        print(text, file=file)
+
+def make_thumbnail(number):
+    if number == 1:
+        while Path("notes").read_text().count("healthy") < 4:
+            time.sleep(0.01)
+        os.kill(os.getpid(), signal.SIGKILL)
+
+@app.task(processes=True, backoff=0)
+def gallery():
+    rota.current_job().parallel({f"thumbnail {n}": partial(make_thumbnail, n) for n in range(3)})
+
+@gallery.on_dead
+def report(job, error):
+    note("dead")
+
+@app.task
+def healthy():
+    note("healthy")
+    while "dead" not in Path("notes").read_text():
+        time.sleep(0.01)
+
+if __name__ == "__main__":
+    Path("notes").touch()
+    app.enqueue_many([gallery.item(), *[healthy.item()] * 4])
+    app.run(burst=True)
+"""
+
+
+@SQLITE
+@pytest.mark.long
+def test_poison_parallel_step_in_a_child_process_spares_its_neighbours(
+    store: rota.Store, url: str, tmp_path: Path
+) -> None:
+    """The healthy jobs are running during every crash. Contract: K2."""
+    process = run_script(tmp_path, GALLERY_APP, url)
+    assert process.returncode == 0, process.stderr
+    assert (tmp_path / "notes").read_text().split() == ["healthy"] * 4 + ["dead"]
+    (dead,) = store.queue().jobs()
+    assert (dead.name, dead.state) == ("gallery", "dead")
+    assert "killed by SIGKILL" in dead.last_error
+
+
 GIL_APP = """
 import ctypes, sys, time
 import rota

@@ -25,6 +25,7 @@ def test_no_job_is_lost_and_the_suggested_command_works(shell: Shell) -> None:
     assert result.code == ExitCode.OK, result
     assert "SIGKILL" in result.out
     assert "jobs_redelivered" not in result.err
+    assert "handler_shares_queue" not in result.err
     assert " 0 jobs were lost" in result.out
     assert " 0 jobs ran out of order" in result.out
     assert not (shell.directory / "production.db").exists()
@@ -60,8 +61,11 @@ def test_dashboard_demo_runs_until_ctrl_c(shell: Shell) -> None:
             return browser.open(address, timeout=WAIT_TIMEOUT).status == 200
 
     until(loads)
+    logs = list(shell.directory.glob("rota-*/shop/*.log"))
+    until(lambda: ["queue_registered" in log.read_text() for log in logs] == [True, True])
     demo.send_signal(signal.SIGINT)
     demo.communicate(timeout=WAIT_TIMEOUT)
 
     assert demo.returncode == ExitCode.OK
     assert not any(map(is_alive, programs))
+    assert not any("handler_shares_queue" in log.read_text() for log in logs)

@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
-from django.db import transaction
+from django.db import connections, transaction
 
 import rota
 from rota.worker.worker import SHUTDOWN_TIMEOUT
 from support.scripts import run_python, write_files
 from support.wait import WAIT_TIMEOUT, until
-from support.workers import WorkerThread
+from support.workers import WorkerThread, logged
 
 from .project import Project
 
@@ -58,6 +58,91 @@ def test_every_enqueue_follows_the_transaction(make: Callable[..., Project], opt
     assert (loaded.id, loaded.return_value) == (saved_id, 1)
 
 
+PAID = rota.Signal("paid", str)
+# Each call receives the project, a task, and the result of a job that is waiting.
+Call = Callable[[Project, Any, Any], object]
+JOINING_CALLS: dict[str, Call] = {
+    "django.tasks enqueue": lambda site, task, old: site.jobs.add.enqueue(1),
+    "task.enqueue": lambda site, task, old: task.enqueue(),
+    "by_name.enqueue": lambda site, task, old: site.app.by_name(task.name).enqueue(),
+    "app.enqueue_many": lambda site, task, old: site.app.enqueue_many([task.item()]),
+    "app.start_batch": lambda site, task, old: site.app.start_batch([task.item()], then=task.item()),
+    "result.send": lambda site, task, old: old.send(PAID, "card"),
+    "result.cancel": lambda site, task, old: old.cancel(),
+}
+STORE_CALLS: dict[str, Call] = {
+    "queue.enqueue": lambda site, task, old: site.store.queue().enqueue(1),
+    "queue.enqueue_many": lambda site, task, old: site.store.queue().enqueue_many([1]),
+    "queue.start_batch": lambda site, task, old: site.store.queue().start_batch([1], then=task.item()),
+    "queue.signal": lambda site, task, old: site.store.queue().signal(old.id, "paid", "card"),
+    "queue.cancel": lambda site, task, old: site.store.queue().cancel(old.id),
+    "queue.request_cancel": lambda site, task, old: site.store.queue().request_cancel(old.id),
+    "outbox.enqueue": lambda site, task, old: site.store.outbox("webhooks").enqueue(1),
+    "transport.publish": lambda site, task, old: site.store.transport("orders").publish("order", "paid"),
+    "schedules.put": lambda site, task, old: site.store.schedules.put("report", "@daily", task.item()),
+}
+
+
+@pytest.mark.parametrize("name", JOINING_CALLS | STORE_CALLS)
+@pytest.mark.parametrize(
+    ("url", "options"),
+    [("sqlite", {}), pytest.param("postgresql", {}, marks=pytest.mark.long), ("sqlite", {"url": "memory://"})],
+    ids=["sqlite", "postgresql", "separate-store"],
+    indirect=["url"],
+)
+def test_which_calls_join_an_atomic_block(make: Callable[..., Project], options: dict[str, str], name: str) -> None:
+    """Contract: X4."""
+    site = make(**options)
+    task = site.app.task(lambda: None, name="remind")
+    old, store = task.enqueue(), site.store
+
+    def stored() -> tuple[object, ...]:
+        jobs = [job.id for queue in store.queues() for job in store.queue(queue).jobs("pending")]
+        return jobs, store.queue().steps(old.id), store.schedules.list()
+
+    def takes_effect(*, commits: bool) -> bool:
+        before = stored()
+        with transaction.atomic(using=site.alias):
+            (JOINING_CALLS | STORE_CALLS)[name](site, task, old)
+            transaction.set_rollback(not commits, using=site.alias)
+        return stored() != before
+
+    if name in JOINING_CALLS:
+        assert [takes_effect(commits=False), takes_effect(commits=True)] == [False, True]
+    else:
+        assert takes_effect(commits=False)
+
+
+def test_publish_with_tx_follows_the_transaction(site: Project) -> None:
+    """An earlier event of the group is in flight. Contract: X4."""
+    orders = site.store.transport("orders")
+    orders.publish("order", "created")
+    lease, events = orders.claim(), []
+
+    for event, commits in ("paid", True), ("refunded", False), ("shipped", True):
+        with transaction.atomic(using=site.alias):
+            orders.publish("order", event, tx=connections[site.alias])
+            transaction.set_rollback(not commits, using=site.alias)
+    while lease:
+        events.append(lease.event)
+        assert orders.ack(lease)
+        lease = orders.claim()
+
+    assert events == ["created", "paid", "shipped"]
+
+
+def test_django_tasks_are_not_mistaken_for_a_queue_handler(site: Project, caplog: pytest.LogCaptureFixture) -> None:
+    """Every queue in the settings serves `django.tasks`, whatever else it has. Contract: K10."""
+    site.app.task(lambda: None, name="native")
+    site.app.handler("mails")(print)
+    site.app.run(burst=True)
+    assert not logged(caplog, "handler_shares_queue")
+
+    site.app.handler("default")(print)
+    site.app.run(burst=True)
+    assert [log.queue for log in logged(caplog, "handler_shares_queue")] == ["default"]
+
+
 def test_a_postponed_job_is_validated_immediately_but_has_no_id_yet(make: Callable[..., Project]) -> None:
     site = make(url="memory://")
     task = site.app.task(lambda text: None, name="send")
@@ -79,13 +164,13 @@ def test_a_postponed_write_has_no_truth_value_until_the_commit(
     make: Callable[..., Project], tmp_path: Path, is_rolled_back: bool
 ) -> None:
     """Contract: X4."""
-    site, paid, answers = make(url=f"sqlite:///{tmp_path}/jobs.db"), rota.Signal("paid", str), []
+    site, answers = make(url=f"sqlite:///{tmp_path}/jobs.db"), []
     task = site.app.task(lambda: None, name="collect")
     first, second = task.enqueue(), task.enqueue()
 
     with transaction.atomic(using=site.alias):
         batch = site.app.start_batch([task.item()], then=task.item())
-        values = [first.send(paid, "a"), first.send(paid, "b"), second.cancel(), batch]
+        values = [first.send(PAID, "a"), first.send(PAID, "b"), second.cancel(), batch]
         for value in values:
             with pytest.raises(RuntimeError, match=r"has not committed.* transaction\.on_commit\(\)"):
                 bool(value)
