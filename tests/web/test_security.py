@@ -10,9 +10,11 @@ import pytest
 from starlette.authentication import UnauthenticatedUser
 from starlette.requests import Request
 from starlette.responses import RedirectResponse
+from starlette.websockets import WebSocketDisconnect
 
 import rota
 import rota.web
+from rota.web.proxy import with_prefix
 from rota.web.routes import GET_ROUTES
 from rota.web.security import TokenAuth
 
@@ -98,6 +100,8 @@ def test_read_permission_guards_every_page(make_client: Callable[..., Client]) -
         {"Sec-Fetch-Site": "same-site"},
         {"Sec-Fetch-Site": "cross-site", "Origin": BASE_URL},
         {"Origin": "http://127.0.0.1:8000"},
+        {"Origin": "http://evil-127.0.0.1"},
+        {"Origin": "http://127.0.0.1.evil.example"},
         {"Origin": "null"},
         {"Origin": "http://["},
         {},
@@ -125,16 +129,21 @@ def test_every_response_has_security_headers(client: Client, store: rota.Store) 
         policy = response.headers["Content-Security-Policy"]
         assert policy.startswith("default-src 'self';")
         assert "unsafe" not in policy
+        assert {"base-uri 'none'", "form-action 'self'", "frame-ancestors 'none'", "object-src 'none'"} <= set(
+            policy.split("; ")
+        )
         assert response.headers["Referrer-Policy"] == "same-origin"
-    assert responses[0].headers["Cache-Control"] == "no-store"
+        assert response.headers["X-Content-Type-Options"] == "nosniff"
+        assert response.headers["X-Frame-Options"] == "DENY"
+    assert [response.headers["Cache-Control"] for response in responses] == ["no-store", "no-cache", *["no-store"] * 4]
 
 
 # Token authentication
 
 
-def token_client(store: rota.Store, read_only: bool = False) -> Client:
-    auth = TokenAuth(port=8300, read_only=read_only, token=TOKEN)
-    return Client(auth.protect(rota.web.app(store, authorize=auth.authorize)))
+def token_client(store: rota.Store, prefix: str = "", **options: Any) -> Client:
+    auth = TokenAuth(**{"port": 8300, "read_only": False, "token": TOKEN} | options)
+    return Client(with_prefix(prefix, auth.protect(rota.web.app(store, authorize=auth.authorize))))
 
 
 def test_token_is_exchanged_for_a_cookie(store: rota.Store) -> None:
@@ -149,6 +158,49 @@ def test_token_is_exchanged_for_a_cookie(store: rota.Store) -> None:
     assert "SameSite=lax" in cookie
     assert client.get("/jobs").status_code == 200
     assert client.submit("/actions/pause", **FORM).status_code == 303
+
+
+@pytest.mark.parametrize("guess", ["", TOKEN[:-1], f"{TOKEN}0", TOKEN.upper(), "pässword"])
+def test_only_the_exact_token_signs_in(store: rota.Store, guess: str) -> None:
+    assert token_client(store).get("/jobs", params={"token": guess}).status_code == 403
+
+
+def test_token_needs_16_characters(store: rota.Store) -> None:
+    with pytest.raises(ValueError, match="has 15 characters, but needs at least 16"):
+        token_client(store, token=TOKEN[:15])
+
+
+def test_each_dashboard_generates_another_token() -> None:
+    assert TokenAuth(port=8300, read_only=False).token != TokenAuth(port=8300, read_only=False).token
+
+
+def test_changing_the_token_signs_everyone_out(store: rota.Store) -> None:
+    """Nor can an attacker use a cookie from a dashboard of their own."""
+    old, restarted, new = token_client(store), token_client(store), token_client(store, token=TOKEN[::-1])
+    old.get(f"/?token={TOKEN}")
+    restarted.cookies = new.cookies = old.cookies
+    assert [client.get("/jobs").status_code for client in (restarted, new)] == [200, 403]
+
+
+def test_dashboards_on_two_ports_keep_their_own_cookies(store: rota.Store) -> None:
+    first, second = token_client(store), token_client(store, port=8301, token=TOKEN[::-1])
+    first.get(f"/?token={TOKEN}")
+    second.cookies = first.cookies
+    second.get(f"/?token={TOKEN[::-1]}")
+    first.cookies = second.cookies
+    assert [client.get("/jobs").status_code for client in (first, second)] == [200, 200]
+
+
+@pytest.mark.parametrize(("prefix", "path"), [("", "/"), ("/ops/rota", "/ops/rota")])
+def test_the_cookie_covers_the_dashboard_and_nothing_else(store: rota.Store, prefix: str, path: str) -> None:
+    client = token_client(store, prefix)
+    client.get(f"{prefix}/queues/detail?queue=mails&token={TOKEN}")
+    assert [cookie.path for cookie in client.cookies.jar] == [path]
+
+
+def test_websockets_are_refused(store: rota.Store) -> None:
+    with pytest.raises(WebSocketDisconnect), token_client(store).websocket_connect(f"/?token={TOKEN}"):
+        pass
 
 
 def test_the_cookie_is_not_the_token_and_expires(store: rota.Store, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -171,7 +223,9 @@ def test_the_cookie_is_not_the_token_and_expires(store: rota.Store, monkeypatch:
         ({}, False),
         ({"X-Forwarded-Proto": "http"}, False),
         ({"X-Forwarded-Proto": "https, http"}, True),
+        ({"X-Forwarded-Proto": "HTTPS"}, True),
         ({"Forwarded": 'for=10.1.2.3;proto="https"'}, True),
+        ({"Forwarded": "For=10.1.2.3;Proto=https"}, True),
     ],
 )
 def test_the_cookie_is_secure_behind_an_https_proxy(
@@ -179,6 +233,11 @@ def test_the_cookie_is_secure_behind_an_https_proxy(
 ) -> None:
     response = token_client(store).get(f"/?token={TOKEN}", headers=headers, follow_redirects=False)
     assert ("Secure" in response.headers["Set-Cookie"]) == is_secure
+
+
+def test_the_cookie_is_secure_over_https(store: rota.Store) -> None:
+    response = token_client(store).get(f"https://127.0.0.1/?token={TOKEN}", follow_redirects=False)
+    assert "Secure" in response.headers["Set-Cookie"]
 
 
 def test_sign_in_is_not_an_open_redirect(store: rota.Store) -> None:

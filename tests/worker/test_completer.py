@@ -147,6 +147,7 @@ def test_repeated_failures_are_logged_with_exponential_spacing(
     running(worker)
     until(lambda: counts(worker) == {"acked": 1})
     assert [event.failures for event in logged(caplog, "store_unavailable")] == [1, 2, 4, 8]
+    assert str(DOWN) in caplog.text
 
 
 @pytest.mark.usefixtures("frequent_renewals")

@@ -92,6 +92,28 @@ def test_lost_lease_interrupts_the_handler_and_discards_its_outcome(store: rota.
 
 
 @MEMORY
+@pytest.mark.usefixtures("frequent_renewals")
+def test_handler_that_has_acked_its_job_is_not_interrupted(store: rota.Store, running: Any) -> None:
+    """This is how a task gets at-most-once delivery. Its lease is gone, but was not lost."""
+    app, faults, was_lost = HandlerApp(store), Faults(store), list[bool]()
+
+    @app.handles("q", visibility=60)
+    async def handle(job: rota.AsyncJob) -> None:
+        assert await job.ack()
+        renewals = faults.calls["heartbeat"]
+        await asyncio.to_thread(until, lambda: faults.calls["heartbeat"] > renewals + 2)
+        was_lost.append(job.lost.is_set())
+
+    # A job in another queue keeps the heartbeat going, so that its rounds can be counted.
+    app.handles("other", visibility=60)(lambda payload: until(lambda: counts(app)))
+    for name in ("q", "other"):
+        store.queue(name).enqueue(1)
+    running(app)
+    until(lambda: counts(app) == {"acked": 2})
+    assert was_lost == [False]
+
+
+@MEMORY
 def test_worker_knows_that_a_lease_has_run_out(
     manual_store: rota.Store, clock: ManualClock, running: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -51,6 +51,36 @@ def test_token_stays_out_of_logs(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> N
     assert cli.ok(*open_to_all).out.endswith("/?token=$ROTA_WEB_TOKEN\n")
 
 
+@pytest.mark.parametrize(
+    ("arguments", "users"),
+    [
+        ([], ["ada"]),
+        (["--host", "localhost"], ["ada"]),
+        (["--no-changes"], []),
+        (["--host", "0.0.0.0"], []),
+        (["--host", ""], []),  # Every interface.
+        (["--host", "0.0.0.0", "--changes"], ["192.0.2.7"]),
+    ],
+)
+def test_the_address_decides_who_may_act_and_under_what_name(
+    cli: Cli, monkeypatch: pytest.MonkeyPatch, arguments: list[str], users: list[str]
+) -> None:
+    def pause_a_queue(server: uvicorn.Server, sockets: object) -> None:
+        client = TestClient(server.config.app, client=("192.0.2.7", 50_000))
+        client.get(f"/?token={'x' * 16}").raise_for_status()
+        client.post("/actions/pause", data={"queue": "mails"}, headers={"Sec-Fetch-Site": "same-origin"})
+
+    monkeypatch.setattr(uvicorn.Server, "run", pause_a_queue)
+    monkeypatch.setenv("ROTA_WEB_TOKEN", "x" * 16)
+    monkeypatch.setenv("LOGNAME", "ada")
+
+    cli.ok("web", "--port", "0", *arguments)
+
+    with rota.open(cli.url) as store:
+        assert [entry.who.partition("@")[0] for entry in store.audit_log()] == users
+        assert store.queue("mails").stats().paused == bool(users)
+
+
 @pytest.mark.parametrize("missing", ["uvicorn", "jinja2"])
 def test_missing_dependency_names_the_extra(missing: str, tmp_path: Path) -> None:
     code = f"import sys; sys.modules[{missing!r}] = None; from rota.cli import main; sys.exit(main(['web']))"

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from typing import Any
 
 import pytest
 from redis.crc import key_slot
@@ -19,7 +21,7 @@ from rota.utils.timeouts import limit_replies
 from support.cli import Cli
 from support.valkey import Cluster, ClusterServer
 from support.wait import FOREVER, until
-from support.workers import WorkerThread
+from support.workers import WorkerThread, logged, record
 
 GROUPS = [f"customer-{number}" for number in range(40)]
 
@@ -149,6 +151,38 @@ def test_outcomes_for_a_dead_shard_wait_aside(cluster: Cluster, victim: ClusterS
     assert len(started) == 34
     worker.stop()
     app.close()
+
+
+@pytest.mark.long
+def test_jobs_on_other_shards_are_renewed_and_settled(
+    cluster: Cluster, victim: ClusterServer, lost: set[int], monkeypatch: pytest.MonkeyPatch, caplog: Any
+) -> None:
+    """Jobs of all the partitions come due for renewal together, and finish together."""
+    monkeypatch.setattr("rota.worker.heartbeat.RENEWAL_FRACTION", 0.0005)
+    app, started, proceed = rota.App(cluster.url()), list[int](), threading.Event()
+    app.queue("imports", partitions=16, concurrency=len(GROUPS), visibility=600)
+
+    @app.task(queue="imports")
+    async def load() -> None:
+        started.append(rota.current_job().id)
+        await asyncio.to_thread(proceed.wait, FOREVER)
+
+    ids = [load.using(group=group).enqueue().id for group in GROUPS]
+    reachable = [job_id for job_id in ids if job_id % 16 not in lost]
+    worker, queue = WorkerThread(app), app.store.queue("imports")
+    until(lambda: len(started) == len(ids))
+    with down(victim):
+        for _ in range(3):
+            full_lease = app.store.now() + 600
+            until(lambda after=full_lease: all(record(queue, id).claim_expires_at > after for id in reachable))
+        proceed.set()
+        until(lambda: app.health().queues[0].acked == len(reachable))
+    until(lambda: app.health().queues[0].acked == len(ids))
+    worker.stop()
+    app.close()
+
+    assert sorted(started) == sorted(ids)
+    assert not {"heartbeat", "completer"} & {log.service for log in logged(caplog, "store_unavailable")}
 
 
 @pytest.mark.long
