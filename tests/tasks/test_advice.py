@@ -138,7 +138,7 @@ def test_moving_tasks_out_of_a_handlers_queue_saves_a_new_tasks_jobs(
 
     releases = [deploy("inbox", ["receipt"])]
     releases[0].run(burst=True)
-    assert "move the tasks to another queue" in logged(caplog, "handler_shares_queue")[0].hint
+    assert "move the tasks to another queue" in logged(caplog, "handler_shares_queue")[0].getMessage()
     queue = "billing" if follows_advice else "inbox"
     for release in ("inbox", ["receipt"]), (queue, ["receipt"]), (queue, ["receipt", "invoice"]):
         releases.append(deploy(*release, declared=("inbox", queue)))
@@ -152,24 +152,27 @@ def test_moving_tasks_out_of_a_handlers_queue_saves_a_new_tasks_jobs(
     assert bool(logged(caplog, "handler_shares_queue")) != follows_advice
 
 
-def test_giving_raw_jobs_their_own_queue_loses_no_job(
+def test_resending_raw_jobs_to_their_own_queue_strands_no_job(
     store: rota.Store, clock: ManualClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The raw job that prompted the advice stays in the old queue, with its attempts."""
     app, ran = rota.App(store), list[Any]()
     receipt = app.task(name="receipt")(lambda: ran.append("receipt"))
-    waiting = store.queue().enqueue("old reading")
+    receipt.using(delay=DAY).enqueue()
+    store.queue().enqueue("reading")
     app.run(burst=True)
-    assert "If tasks use this queue, give such jobs their own queue" in logged(caplog, "unknown_task")[0].hint
+    # The log cuts long fields, so read the advice in the message.
+    assert "resend such jobs to their own queue, then cancel them" in logged(caplog, "unknown_task")[0].getMessage()
 
     app.handler("sensors")(lambda job: ran.append(job.payload))
-    store.queue("sensors").enqueue("new reading")
-    receipt.enqueue()
-    clock.advance(2 * DAY)
+    for job in store.queue().jobs("pending"):
+        if job.name is None:
+            store.queue("sensors").enqueue(job.payload)
+            store.queue().cancel(job.id)
+    clock.advance(DAY)
     app.run(burst=True)
 
-    assert sorted(ran) == ["new reading", "receipt"]
-    assert [(job.id, job.attempts) for job in store.queue().jobs("pending")] == [(waiting, 0)]
+    assert sorted(ran) == ["reading", "receipt"]
+    assert not store.queue().jobs("pending")
     assert not logged(caplog, "handler_shares_queue")
 
 

@@ -144,7 +144,7 @@ def test_unregistered_tasks(read: Callable[[str], str], store: rota.Store) -> No
 
     assert "Unregistered task shop.refund" in read("/")
     assert "No handler for unnamed jobs in mails" in read("/")
-    assert "If tasks use this queue, give such jobs their own instead." in read("/")
+    assert "If no tasks use the queue, add one with @app.handler('mails'). Otherwise, resend" in read("/")
 
 
 def test_only_long_pauses_that_block_jobs_raise_alerts(
