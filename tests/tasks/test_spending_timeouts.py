@@ -20,7 +20,15 @@ from rota.worker import watchdog
 from support.wait import FOREVER, until
 from support.workers import SQLITE, WorkerThread
 from tasks import spending_app
-from tasks.spending_app import RATE, TIMEOUTS, TOKENS_PER_SECOND, app, days_of_debt, take_notes, wait_for_refusal_or_charge
+from tasks.spending_app import (
+    RATE,
+    TIMEOUTS,
+    TOKENS_PER_SECOND,
+    app,
+    days_of_debt,
+    take_notes,
+    wait_for_refusal_or_charge,
+)
 
 EVERY_EXECUTOR = pytest.mark.parametrize(
     "executor",

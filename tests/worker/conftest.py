@@ -92,3 +92,11 @@ def patient_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
 def frequent_renewals(monkeypatch: pytest.MonkeyPatch) -> None:
     """Renew 60-second leases every 0.3 seconds. Short leases would expire on a busy machine."""
     monkeypatch.setattr(heartbeat, "RENEWAL_FRACTION", 0.005)
+
+
+@pytest.fixture
+def without_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make a worker on the memory engine claim only at start-up and when its own jobs prompt it."""
+    monkeypatch.setattr("rota.worker.poller.POLL_INTERVAL", FOREVER)
+    monkeypatch.setattr("rota.worker.poller.Poller.subscribe", lambda poller, wake: None)
+    monkeypatch.setattr("rota.engines.memory.engine.MemoryEngine.poll", lambda *args, **options: {})

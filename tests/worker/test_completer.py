@@ -239,6 +239,42 @@ def test_outcome_of_a_last_attempt_does_not_wait_for_a_batch(
 
 
 @MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
+@pytest.mark.parametrize("is_linger_endless", [False, True])
+def test_outcome_waits_only_a_moment_for_buffered_jobs(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, is_linger_endless: bool
+) -> None:
+    """The second job finishes while the first is being settled, and the third does not finish."""
+    if is_linger_endless:
+        monkeypatch.setattr("rota.worker.completer.MAX_LINGER", FOREVER)
+    app, faults, queue = HandlerApp(store), Faults(store), store.queue("q")
+    started, is_settling, proceed = list[Any](), threading.Event(), threading.Event()
+    gates = {"second": is_settling, "rest": proceed}
+    app.handles("q", concurrency=1)(lambda name: started.append(name) or (name in gates and gates[name].wait(FOREVER)))
+    queue.enqueue_many(range(100))
+    running(app)
+    until(lambda: counts(app) == {"acked": 100})
+    faults.fails["settle"] = lambda args: is_settling.set() or (until(lambda: "rest" in started) and None)
+    queue.enqueue_many(["first", "second", *["rest"] * 3])
+
+    until(lambda: counts(app)["acked"] >= (101 if is_linger_endless else 102))
+    if is_linger_endless:
+        time.sleep(0.1)
+        assert counts(app) == {"acked": 101}
+    proceed.set()
+
+
+@MEMORY
+def test_refused_ack_is_not_counted_as_stored(store: rota.Store, running: Any) -> None:
+    """The job is gone, as it would be after an ack whose reply was lost."""
+    app, queue = HandlerApp(store), store.queue("q")
+    app.handles("q")(lambda job: queue.cancel(job.id))
+    queue.enqueue(1)
+    running(app)
+    assert until(lambda: counts(app)) == {"lost": 1}
+
+
+@MEMORY
 def test_job_that_stays_locked_is_given_up_after_one_lease(
     store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -250,18 +286,68 @@ def test_job_that_stays_locked_is_given_up_after_one_lease(
 
 
 @MEMORY
-def test_last_attempt_keeps_its_slot_until_its_outcome_is_stored(store: rota.Store, running: Any) -> None:
+@pytest.mark.usefixtures("keep_waiting_jobs", "without_polls")
+@pytest.mark.parametrize(("max_attempts", "failures", "expected"), [(1, 0, 2), (2, 1, 2), (3, 0, 10), (3, 1, 10)])
+def test_only_a_last_attempt_keeps_its_slot_until_its_outcome_is_stored(
+    store: rota.Store, running: Any, max_attempts: int, failures: int, expected: int
+) -> None:
     """Contract: K1."""
     faults, app, stored, seen = Faults(store), HandlerApp(store), threading.Event(), list[int]()
+    queue = store.queue("q", max_attempts=max_attempts)
+    queue.enqueue_many(range(10))
+    for job in queue.claim_batch(n=10) if failures else ():
+        job.retry("failed", delay=0)
     faults.fails["settle"] = lambda args: None if stored.wait(FOREVER) else DOWN
     app.handles("q", concurrency=2)(seen.append)
-    store.queue("q", max_attempts=1).enqueue_many(range(10))
     running(app)
-    until(lambda: app.health().unrecorded >= 2)
-    time.sleep(0.2)
+    until(lambda: app.health().unrecorded >= expected)
+    time.sleep(0.1)
     seen_meanwhile = len(seen)
     stored.set()
-    assert seen_meanwhile == 2
+    assert seen_meanwhile == expected
+    until(lambda: len(seen) == 10)
+
+
+@MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
+def test_last_attempts_hold_back_claims_only_while_they_last(store: rota.Store, running: Any) -> None:
+    """The worker meets them with more unstored outcomes than slots."""
+    faults, app, stored, queue = Faults(store), HandlerApp(store), threading.Event(), store.queue("q")
+    sizes: list[int] = []
+    faults.fails["claim"] = lambda args: sizes.append(args[0].n)
+    faults.fails["settle"] = lambda args: None if stored.wait(FOREVER) else DOWN
+    app.handles("q", concurrency=2)(lambda payload: None)
+    queue.enqueue_many([*range(4), *(rota.JobSpec(number, max_attempts=1) for number in range(4))])
+    running(app)
+    until(lambda: app.health().unrecorded >= 5)
+    time.sleep(0.1)
+    stored.set()
+    until(lambda: counts(app) == {"acked": 8})
+    assert min(sizes) >= 0
+
+    stored.clear()
+    queue.enqueue_many(range(10))
+    until(lambda: app.health().unrecorded == 10)
+    stored.set()
+
+
+@MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
+def test_claims_stop_once_more_outcomes_fail_than_there_are_slots(store: rota.Store, running: Any) -> None:
+    """Those jobs may all run again. A single outcome that cannot be stored stops nothing."""
+    faults, seen, queue = Faults(store), list[Any](), store.queue("q")
+    faults.fails["settle"] = lambda args: DOWN
+    app = worker_for(store, "result", seen, visibility=FOREVER)
+    queue.enqueue("first")
+    running(app)
+    until(lambda: app.health().store_failing_since)
+
+    queue.enqueue_many(range(100))
+    until(lambda: len(seen) > CONCURRENCY)
+    time.sleep(0.1)
+    seen_meanwhile = len(seen)
+    faults.fails.clear()
+    assert seen_meanwhile <= 3 * CONCURRENCY
 
 
 @MEMORY

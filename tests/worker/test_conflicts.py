@@ -7,6 +7,8 @@ from typing import Any
 import pytest
 
 import rota
+from rota.testing import ManualClock
+from support.faults import Faults
 from support.probes import address_of, get
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import MEMORY, is_empty, logged
@@ -55,3 +57,38 @@ def test_burst_worker_fails_only_if_it_can_serve_no_queue(store: rota.Store) -> 
     assert is_empty(store.queue())
     with pytest.raises(ValueError, match="ordered cannot become True"):
         app.run(queues=["ledger"], burst=True)
+
+
+@MEMORY
+def test_worker_retries_a_conflict_every_five_seconds(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """It has no other queue to serve, and keeps running all the same."""
+    clock, faults, attempts = ManualClock(), Faults(store), list[int]()
+    monkeypatch.setattr("rota.worker.fetcher.monotonic", clock.now)
+    monkeypatch.setattr("rota.worker.poller.POLL_INTERVAL", 0)
+    running(app_with_an_early_job(store), queues=["ledger"])
+
+    for seconds in (0, 4, 1, 4):
+        clock.advance(seconds)
+        polls = faults.calls["poll"]
+        until(lambda polls=polls: faults.calls["poll"] > polls + 1)
+        attempts.append(faults.calls["configure"])
+    assert attempts == [1, 1, 2, 2]
+    assert len(logged(caplog, "queue_conflict")) == 1
+
+
+@MEMORY
+@pytest.mark.parametrize("is_job_locked", [False, True])
+def test_locked_job_is_a_conflict_but_a_busy_store_is_an_outage(
+    store: rota.Store, running: Any, caplog: pytest.LogCaptureFixture, is_job_locked: bool
+) -> None:
+    Faults(store).fail_times("configure", 1, rota.EngineBusy("locked", job_locked=is_job_locked))
+    app = rota.App(store)
+    app.queue("ledger", max_running=1)
+    app.task(name="mail")(lambda: None).enqueue()
+    running(app)
+    until(lambda: is_empty(store.queue()))
+
+    events = [bool(logged(caplog, event)) for event in ("queue_conflict", "store_unavailable")]
+    assert events == [is_job_locked, not is_job_locked]

@@ -17,8 +17,10 @@ from rota.testing import ManualClock
 from support.faults import Faults
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import (
+    MEMORY,
     SQLITE,
     HandlerApp,
+    counts,
     is_empty,
     logged,
     run_script,
@@ -148,6 +150,64 @@ def test_worker_holds_one_suspect_and_keeps_claiming(
         assert not any(job.releases for queue in queues for job in queue.jobs())
         proceed.release()
     until(lambda: is_empty(*queues))
+
+
+@MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs", "without_polls")
+def test_jobs_behind_a_suspect_need_no_poll(manual_store: rota.Store, clock: ManualClock, running: Any) -> None:
+    """The healthy jobs start beside the first suspect, and the second suspect starts after it."""
+    app, queue, healthy = HandlerApp(manual_store), manual_store.queue("q"), list[Any]()
+
+    @app.handles("q")
+    def handle(payload: str) -> None:
+        if payload == "healthy":
+            healthy.append(payload)
+        else:
+            until(lambda: len(healthy) == 3)
+            time.sleep(0.05)
+
+    enqueue_suspects(queue, clock, ["suspect"] * 2)
+    queue.enqueue_many(["healthy"] * 3)
+    running(app)
+    until(lambda: counts(app) == {"acked": 5})
+
+
+@MEMORY
+def test_queues_take_turns_to_claim_a_suspect(
+    manual_store: rota.Store, clock: ManualClock, running: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise, a queue that is part of every round of claims would starve the other's suspect. Contract: K2."""
+    monkeypatch.setattr("rota.worker.poller.Poller.ready_queues", lambda poller: ["busy", "quiet"])
+    app = HandlerApp(manual_store)
+    for name in ("busy", "quiet"):
+        app.handles(name)(lambda payload: None)
+    enqueue_suspects(manual_store.queue("quiet"), clock, ["suspect"])
+    running(app)
+    until(lambda: counts(app) == {"acked": 1})
+
+
+@MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
+def test_redelivered_job_shrinks_the_prefetch_buffer(
+    manual_store: rota.Store, clock: ManualClock, running: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another crash may follow, which would cost every prefetched job an attempt."""
+    monkeypatch.setattr("rota.worker.policy.PREFETCH_SECONDS", FOREVER)
+    app, queue, proceed = HandlerApp(manual_store), manual_store.queue("q"), threading.Event()
+    app.handles("q", concurrency=2)(lambda payload: payload == "slow" and proceed.wait(FOREVER))
+    queue.enqueue_many(["retried", "redelivered"])
+    queue.claim_batch("crashed", 2, visibility=1)[0].retry("failed", delay=2)
+    queue.enqueue_many(range(100))
+    running(app)
+    until(lambda: counts(app) == {"acked": 100})
+    clock.advance(2)
+    until(lambda: counts(app) == {"acked": 102})
+
+    queue.enqueue_many(["slow"] * 50)
+    until(lambda: app.health().queues[0].running == 2)
+    claimed = queue.stats().processing
+    proceed.set()
+    assert claimed <= 4
 
 
 def test_healthy_jobs_cause_no_peek_or_lookup(store: rota.Store) -> None:

@@ -8,6 +8,7 @@ import multiprocessing.context
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -119,14 +120,28 @@ def test_job_without_a_child_is_left_to_other_workers(
     """Contract: K11."""
     monkeypatch.setattr(config, "cpu_count", lambda: 1)
     monkeypatch.setattr(watchdog, "MAX_START_WAIT", 0.2)
+    monkeypatch.setattr(dispatcher, "YIELD_SECONDS", FOREVER)
     app.queue("mixed")
     first = act.using(queue="mixed").enqueue("hang")
     second = act.using(queue="mixed").enqueue("hang")
     running(app, queues=["mixed"])
     until(lambda: counts(app).get("released"))
 
-    job = until(app.store.queue("mixed").claim_one)
+    time.sleep(0.1)  # Otherwise, this worker would claim it again now.
+    job = app.store.queue("mixed").claim_one()
     assert (job.id, job.attempts) in [(first.id, 1), (second.id, 1)]
+
+
+@pytest.mark.long
+def test_burst_outlasts_the_pause_that_leaves_a_job_to_other_workers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Meanwhile the worker holds no job and claims none, yet the queue is not empty."""
+    monkeypatch.setattr(config, "cpu_count", lambda: 1)
+    monkeypatch.setattr(watchdog, "MAX_START_WAIT", 0.1)
+    monkeypatch.setattr(dispatcher, "YIELD_SECONDS", 2)
+    app.queue("mixed")
+    results = [act.using(queue="mixed").enqueue("return") for _ in range(2)]
+    app.run(queues=["mixed"], burst=True)
+    assert [record(result).state for result in results] == ["done", "done"]
 
 
 @pytest.mark.usefixtures("keep_waiting_jobs")
