@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import secrets
 import time
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from starlette.authentication import UnauthenticatedUser
@@ -163,6 +165,12 @@ def test_token_is_exchanged_for_a_cookie(store: rota.Store) -> None:
 @pytest.mark.parametrize("guess", ["", TOKEN[:-1], f"{TOKEN}0", TOKEN.upper(), "pässword"])
 def test_only_the_exact_token_signs_in(store: rota.Store, guess: str) -> None:
     assert token_client(store).get("/jobs", params={"token": guess}).status_code == 403
+
+
+def test_token_is_compared_in_constant_time(store: rota.Store) -> None:
+    with patch("secrets.compare_digest", wraps=secrets.compare_digest) as compare:
+        token_client(store).get("/jobs?token=guess")
+    compare.assert_any_call(b"guess", TOKEN.encode())
 
 
 def test_token_needs_16_characters(store: rota.Store) -> None:

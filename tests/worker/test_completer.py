@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.utils.timeouts import reply_timeout
 from rota.worker import policy, watchdog
 from rota.worker.worker import EXIT_RESERVE
 from support.faults import Fault, Faults
@@ -180,6 +181,18 @@ def test_shutdown_stores_all_outcomes(store: rota.Store, running: Any) -> None:
 
 
 @MEMORY
+def test_last_settlement_of_a_shutdown_has_a_second_for_its_reply(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("rota.worker.worker.Worker._time_left", lambda worker: 0.1)
+    faults, timeouts = Faults(store), list[float]()
+    faults.fails["settle"] = lambda args: timeouts.append(reply_timeout.get())
+    store.queue("q").enqueue(1)
+    running(worker_for(store, "result", []))
+    assert until(lambda: timeouts) == [1]
+
+
+@MEMORY
 def test_hung_store_is_reported_and_does_not_block_shutdown(
     store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -326,8 +339,8 @@ def test_last_attempts_hold_back_claims_only_while_they_last(store: rota.Store, 
     assert min(sizes) >= 0
 
     stored.clear()
-    queue.enqueue_many(range(10))
-    until(lambda: app.health().unrecorded == 10)
+    queue.enqueue_many(range(50))
+    until(lambda: app.health().unrecorded == 50)
     stored.set()
 
 
