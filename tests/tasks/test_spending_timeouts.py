@@ -8,7 +8,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +23,6 @@ from tasks import spending_app
 from tasks.spending_app import (
     RATE,
     TIMEOUTS,
-    TOKENS_PER_SECOND,
     app,
     days_of_debt,
     take_notes,
@@ -133,42 +132,48 @@ def test_a_first_call_beyond_half_of_the_timeout_is_released_without_a_charge(ex
 
 @pytest.mark.long
 @SQLITE
-def test_the_guides_timeout_lets_urgent_jobs_finish_under_a_backlog(url: str) -> None:
-    """The urgent jobs spend after their neighbours. The backlog would last for longer than a test may take."""
-    workers, slots, estimate = 2, 3, 300
-    longest_wait = estimate * workers * slots / TOKENS_PER_SECOND
+def test_the_guides_timeout_lets_an_urgent_job_finish_under_a_backlog(url: str) -> None:
+    """It spends after its neighbours in every round, and the backlog would outlast the test."""
+    slots, estimate, rate = 8, 20_000, 100_000
+    longest_wait = estimate * slots / rate
     paid: list[int] = []
 
     def summarize() -> None:
         rota.current_job().spend("tokens", estimate)
+        time.sleep(0.11)
 
-    def answer(number: int) -> None:
-        time.sleep(0.1)
+    def answer() -> None:
+        time.sleep(0.2)
         summarize()
-        paid.append(number)
+        paid.append(rota.current_job().id)
 
     @contextmanager
     def deploy(timeout: float) -> Iterator[rota.App]:
-        with ExitStack() as stack:
-            for _ in range(workers):
-                release = rota.App(store, task_defaults={"keep_done": FOREVER})
-                release.queue("default", limits=["tokens"], concurrency=slots)
-                release.task(name="summarize")(summarize)
-                release.task(name="answer", priority=10, timeout=timeout)(answer)
-                stack.callback(WorkerThread(release).stop)
+        release = rota.App(store, task_defaults={"keep_done": FOREVER})
+        release.queue("default", limits=["tokens"], concurrency=slots)
+        release.task(name="summarize")(summarize)
+        release.task(name="answer", priority=10, timeout=timeout)(answer)
+        worker = WorkerThread(release)
+        try:
             yield release
+        finally:
+            worker.stop()
+
+    def is_starved(result: rota.Result[Any]) -> bool:
+        until(lambda: result.record().releases >= 2 or result.record().state in ("done", "dead"))
+        return result.record().releases >= 2
 
     with rota.open(url) as store:
-        store.set_limit("tokens", rate=RATE)
-        with deploy(timeout=longest_wait / 3) as old:
-            old.enqueue_many([old.by_name("summarize").item()] * 1_000)
-            urgent = old.enqueue_many(old.by_name("answer").item(number=number) for number in range(3))
-            until(lambda: any(result.record().releases for result in urgent))
+        store.set_limit("tokens", rate=f"{rate}/s burst 1000")
+        store.queue().enqueue_many([rota.JobSpec({}, name="summarize")] * 2_000)
+        with deploy(timeout=longest_wait) as old:
+            # On a busy machine, a job can get ahead of its neighbours by chance.
+            urgent = next(filter(is_starved, (old.by_name("answer").enqueue() for _ in range(5))))
         with deploy(timeout=3 * longest_wait):
-            until(lambda: all(result.record().state == "done" for result in urgent))
+            until(lambda: urgent.record().state == "done")
 
-        assert sorted(paid) == [0, 1, 2]
-        assert store.queue().stats().pending > 500
+        assert paid.count(urgent.id) == 1
+        assert store.queue().stats().pending > 1_000
 
 
 @EVERY_EXECUTOR

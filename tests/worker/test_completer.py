@@ -260,20 +260,19 @@ def test_outcome_waits_only_a_moment_for_buffered_jobs(
     """The second job finishes while the first is being settled, and the third does not finish."""
     if is_linger_endless:
         monkeypatch.setattr("rota.worker.completer.MAX_LINGER", FOREVER)
+    monkeypatch.setattr(policy.Prefetch, "wanted", lambda prefetch, buffered: 0 if buffered else 10)
     app, faults, queue = HandlerApp(store), Faults(store), store.queue("q")
     started, is_settling, proceed = list[Any](), threading.Event(), threading.Event()
     gates = {"second": is_settling, "rest": proceed}
     app.handles("q", concurrency=1)(lambda name: started.append(name) or (name in gates and gates[name].wait(FOREVER)))
-    queue.enqueue_many(range(100))
-    running(app)
-    until(lambda: counts(app) == {"acked": 100})
     faults.fails["settle"] = lambda args: is_settling.set() or (until(lambda: "rest" in started) and None)
     queue.enqueue_many(["first", "second", *["rest"] * 3])
+    running(app)
 
-    until(lambda: counts(app)["acked"] >= (101 if is_linger_endless else 102))
+    until(lambda: counts(app).get("acked", 0) >= (1 if is_linger_endless else 2))
     if is_linger_endless:
         time.sleep(0.1)
-        assert counts(app) == {"acked": 101}
+        assert counts(app) == {"acked": 1}
     proceed.set()
 
 

@@ -92,7 +92,7 @@ def test_lost_lease_interrupts_the_handler_and_discards_its_outcome(store: rota.
 
 
 @MEMORY
-@pytest.mark.usefixtures("frequent_renewals")
+@pytest.mark.usefixtures("frequent_renewals", "keep_waiting_jobs")
 def test_handler_that_has_acked_its_job_is_not_interrupted(store: rota.Store, running: Any) -> None:
     """This is how a task gets at-most-once delivery. Its lease is gone, but was not lost."""
     app, faults, was_lost = HandlerApp(store), Faults(store), list[bool]()

@@ -6,7 +6,7 @@ import asyncio
 import signal
 import threading
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
 import pytest
@@ -170,16 +170,17 @@ def test_jobs_on_other_shards_are_renewed_and_settled(
     ids = [load.using(group=group).enqueue().id for group in GROUPS]
     reachable = [job_id for job_id in ids if job_id % 16 not in lost]
     worker, queue = WorkerThread(app), app.store.queue("imports")
-    until(lambda: len(started) == len(ids))
-    with down(victim):
-        for _ in range(3):
-            full_lease = app.store.now() + 600
-            until(lambda after=full_lease: all(record(queue, id).claim_expires_at > after for id in reachable))
-        proceed.set()
-        until(lambda: app.health().queues[0].acked == len(reachable))
-    until(lambda: app.health().queues[0].acked == len(ids))
-    worker.stop()
-    app.close()
+    with closing(app), ExitStack() as cleanup:
+        cleanup.callback(worker.stop)
+        cleanup.callback(proceed.set)
+        until(lambda: len(started) == len(ids))
+        with down(victim):
+            for _ in range(3):
+                full_lease = app.store.now() + 600
+                until(lambda after=full_lease: all(record(queue, id).claim_expires_at > after for id in reachable))
+            proceed.set()
+            until(lambda: app.health().queues[0].acked == len(reachable))
+        until(lambda: app.health().queues[0].acked == len(ids))
 
     assert sorted(started) == sorted(ids)
     assert not {"heartbeat", "completer"} & {log.service for log in logged(caplog, "store_unavailable")}
