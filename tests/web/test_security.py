@@ -18,7 +18,7 @@ import rota
 import rota.web
 from rota.web.proxy import with_prefix
 from rota.web.routes import GET_ROUTES
-from rota.web.security import TokenAuth
+from rota.web.security import TokenAuth, is_loopback
 
 from .conftest import BASE_URL, Client
 
@@ -258,6 +258,19 @@ def test_token_can_be_read_only(store: rota.Store) -> None:
     client.get(f"/jobs?token={TOKEN}")
     assert client.get("/jobs").status_code == 200
     assert client.submit("/actions/pause", **FORM).status_code == 403
+
+
+@pytest.mark.parametrize(("user", "who"), [("ada", "ada"), (None, "127.0.0.1")])
+def test_audit_log_names_the_tokens_user_or_else_the_address(store: rota.Store, user: str | None, who: str) -> None:
+    client = token_client(store, user=user)
+    client.get(f"/?token={TOKEN}")
+    client.submit("/actions/pause", **FORM)
+    assert [entry.who for entry in store.audit_log()] == [who]
+
+
+def test_only_loopback_hosts_are_local() -> None:
+    hosts = ["localhost", "127.0.0.2", "::1", "0.0.0.0", "::", "", "10.1.2.3", "localhost.evil.example"]
+    assert list(filter(is_loopback, hosts)) == hosts[:3]
 
 
 def test_static_files_need_no_token(store: rota.Store) -> None:

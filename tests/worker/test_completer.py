@@ -181,15 +181,16 @@ def test_shutdown_stores_all_outcomes(store: rota.Store, running: Any) -> None:
 
 
 @MEMORY
-def test_last_settlement_of_a_shutdown_has_a_second_for_its_reply(
-    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("time_left", "timeout"), [(6, 3), (0.1, 1)])
+def test_stopping_worker_waits_for_a_reply_for_half_its_time_but_at_least_a_second(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, time_left: float, timeout: float
 ) -> None:
-    monkeypatch.setattr("rota.worker.worker.Worker._time_left", lambda worker: 0.1)
+    monkeypatch.setattr("rota.worker.worker.Worker._time_left", lambda worker: time_left)
     faults, timeouts = Faults(store), list[float]()
     faults.fails["settle"] = lambda args: timeouts.append(reply_timeout.get())
     store.queue("q").enqueue(1)
     running(worker_for(store, "result", []))
-    assert until(lambda: timeouts) == [1]
+    assert until(lambda: timeouts) == [timeout]
 
 
 @MEMORY

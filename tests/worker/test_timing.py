@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.model.rows import ClaimResult
 from rota.testing import ManualClock
 from rota.utils.timeouts import reply_timeout
 from rota.worker.completer import Completer
@@ -49,8 +50,11 @@ class Simulation:
         expected = self.app.health().unrecorded + count
         job_ids = self.queue.enqueue_many(range(count))
         until(lambda: self.app.health().unrecorded == expected)
-        self.add(next(service for service in self.due_at if isinstance(service, Completer)))
+        self.wake_completer()
         return job_ids
+
+    def wake_completer(self) -> None:
+        self.add(next(service for service in self.due_at if isinstance(service, Completer)))
 
     def run(self, seconds: float) -> int:
         """Return the number of steps."""
@@ -219,3 +223,33 @@ def test_job_that_stays_locked_is_given_up_once(simulate: Simulate, manual_store
         worker.run(40)
     assert [log.job_ids for log in logged(caplog, "settlement_failed")] == [[job_id]]
     assert "completer" not in {log.service for log in logged(caplog, "store_unavailable")}
+
+
+def test_shard_outage_affects_only_its_own_jobs(simulate: Simulate, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each job is in a partition of its own, and the first one's shard is down. Contract: K14."""
+    worker = simulate(30)
+    engine = worker.queue.context.engine.__class__
+    claim = engine.claim
+
+    def claim_from_partitions(*args: Any) -> ClaimResult:
+        result = claim(*args)
+        return result._replace(partitions=[each.id for each in result.claims])
+
+    monkeypatch.setattr(engine, "claim", claim_from_partitions)
+    stranded, healthy = worker.queue.enqueue_many(["slow"] * 2)
+    worker.faults.fails["heartbeat"] = lambda args: DOWN if stranded in [each.id for each in args[0]] else None
+    worker.faults.fails["settle"] = lambda args: DOWN if stranded in [each.claim.id for each in args[0]] else None
+    until(lambda: sum(queue.running for queue in worker.app.health().queues) == 2)
+    worker.run(20)
+    assert record(worker.queue, healthy).claim_expires_at > record(worker.queue, stranded).claim_expires_at
+
+    worker.proceed.set()
+    until(lambda: worker.app.health().unrecorded == 2)
+    worker.wake_completer()
+    worker.run(1)
+    assert counts(worker.app) == {"acked": 1}
+    assert not any(service.failing_since for service in worker.due_at)
+
+    worker.faults.fails.clear()
+    worker.run(1)
+    assert counts(worker.app) == {"acked": 2}
