@@ -314,7 +314,7 @@ def test_only_a_last_attempt_keeps_its_slot_until_its_outcome_is_stored(
     app.handles("q", concurrency=2)(seen.append)
     running(app)
     until(lambda: app.health().unrecorded >= expected)
-    time.sleep(0.1)
+    time.sleep(0.2)
     seen_meanwhile = len(seen)
     stored.set()
     assert seen_meanwhile == expected

@@ -36,6 +36,10 @@ def failure(task_id: str) -> str:
     return type(app.AsyncResult(task_id).get(propagate=False, **WAIT)).__name__
 
 
+def states(task_ids: list[str]) -> dict[str, str]:
+    return {task_id: app.AsyncResult(task_id).state for task_id in task_ids}
+
+
 def get(name: str, *args: Any, **options: Any) -> Any:
     return app.tasks[name].apply_async(args, **options).get(**WAIT)
 
@@ -91,9 +95,9 @@ def inspection() -> dict[str, Any]:
     }
 
 
-def control(command: str, *arguments: Any) -> None:
+def control(command: str, *arguments: Any) -> Any:
     inspect("ping")
-    getattr(app.control, command)(*arguments, **REPLY)
+    return getattr(app.control, command)(*arguments, **REPLY)[0][NODE]
 
 
 def revocation() -> list[Any]:
@@ -189,6 +193,12 @@ def start_chain(key: str, gate: str) -> None:
 
 def start_links(key: str, gate: str) -> None:
     (early.si(key, gate) | early.si(f"{key} next")).delay()
+
+
+def start_fragile_canvas() -> None:
+    """Start a chain and a chord whose first tasks fail. The last task of each has its key as its ID."""
+    (shop.fragile.si("link") | early.si("chain").set(task_id="chain")).delay()
+    chord([shop.fragile.si("part"), echo.si(1)], early.si("chord").set(task_id="chord")).delay()
 
 
 def send_with_errback(key: str, gate: str, time_limit: float, **route: str) -> str:
