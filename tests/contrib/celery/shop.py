@@ -14,6 +14,7 @@ from typing import Any
 from celery import Celery, bootsteps, signals
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Reject
+from celery.worker.control import Panel
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
@@ -40,6 +41,9 @@ if seconds := os.environ.get("SHOP_PREFETCH_STEP"):
     from rota.contrib.celery import prefetch
 
     prefetch.STEP_SECONDS = float(seconds)
+
+if os.environ.get("SHOP_OWN_COMMAND"):
+    Panel.register(name="add_consumer")(lambda panel, **arguments: {"ok": "ignored"})
 
 
 def record(event: str, key: object) -> None:

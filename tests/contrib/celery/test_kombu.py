@@ -6,6 +6,8 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from unittest.mock import Mock
 
 import pytest
 from celery import Celery
@@ -63,6 +65,22 @@ def test_a_send_whose_reply_is_lost_stores_one_job(url: str, store: rota.Store) 
                 assert relay.cut_reply_to is None
 
     assert [job.payload["headers"]["id"] for job in store.queue("celery").jobs()] == ["reused"] * 4
+
+
+@on("sqlite")
+def test_a_task_keeps_its_eta_if_only_the_stores_clock_has_reached_it(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Y1."""
+    eta = datetime.now(UTC) - timedelta(minutes=1)
+    slow_clock = Mock(wraps=datetime, now=lambda tz: eta - timedelta(hours=1))
+    monkeypatch.setattr("rota.contrib.celery.messages.datetime", slow_clock)
+
+    with Celery(broker=f"rota+{url}", set_as_current=False) as app, app.connection() as connection:
+        app.send_task("shop.charge", eta=eta)
+        message = connection.default_channel.basic_get("celery", no_ack=True)
+
+    assert message.headers["eta"] == eta.isoformat()
 
 
 @pytest.mark.long
