@@ -65,6 +65,50 @@ def handle(*args):
 runpy.run_path("consumer.py", {"print": handle}, "__main__")
 """
 
+# These two handlers follow the guide's advice on connections. Each inserts a job's rows in one transaction.
+DJANGO_HANDLER = """
+import os, runpy
+from django.conf import settings
+from django.db import close_old_connections, connection, transaction
+from psycopg.conninfo import conninfo_to_dict
+
+options = conninfo_to_dict(os.environ["ROTA_URL"])
+database = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "OPTIONS": options}
+# With the default CONN_MAX_AGE, each job would get a new connection, and the health check would go untested.
+settings.configure(DATABASES={"default": database | {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}})
+
+def handle(payload):
+    close_old_connections()
+    with transaction.atomic(), connection.cursor() as cursor:
+        for number in payload["rows"]:
+            cursor.execute("INSERT INTO receipts VALUES (%s)", [number])
+        if payload.get("raises"):
+            raise ValueError("the address is invalid")
+
+runpy.run_path("consumer.py", {"print": handle}, "__main__")
+"""
+SQLALCHEMY_HANDLER = """
+import os, runpy
+from sqlalchemy import create_engine, orm
+
+class Base(orm.DeclarativeBase): ...
+
+class Receipt(Base):
+    __tablename__ = "receipts"
+    number: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+
+engine = create_engine(os.environ["ROTA_URL"].replace("postgresql:", "postgresql+psycopg:"))
+
+def handle(payload):
+    with orm.Session(engine) as session:
+        session.add_all(Receipt(number=number) for number in payload["rows"])
+        if payload.get("raises"):
+            raise ValueError("the address is invalid")
+        session.commit()
+
+runpy.run_path("consumer.py", {"print": handle}, "__main__")
+"""
+
 
 class Undecodable:
     """A codec whose output is not JSON."""
@@ -177,6 +221,42 @@ def test_a_consumer_survives_a_failing_handler_restarts_and_sigterm(
     handled = calls(has_succeeded=True)
     assert sorted(handled, key=lambda item: item[0]) == sorted([*items, ["a", 10], ["b", 10]])
     assert {number for _, number in calls(has_succeeded=False)} == {0}
+
+
+@pytest.mark.parametrize(
+    ("handler", "ends_connections"), [(DJANGO_HANDLER, True), (SQLALCHEMY_HANDLER, False)], ids=["django", "sqlalchemy"]
+)
+def test_a_consumer_finishes_later_jobs_and_commits_no_rows_of_failed_ones(
+    handler: str, ends_connections: bool, postgres_server: postgres.Server, postgres_url: str, tmp_path: Path
+) -> None:
+    (tmp_path / "consumer.py").write_text(read_program("guides/queues.md", "consumer.py"))
+    database = postgres_url.rsplit("/", 1)[1]
+    postgres_server.execute("CREATE TABLE receipts (number integer PRIMARY KEY)", database)
+
+    def run_jobs(*payloads: dict[str, Any]) -> list[str]:
+        """Return the errors of the jobs that fail. Each has one attempt, so that no retry hides a failure."""
+        with rota.open(postgres_url) as store:
+            emails = store.queue("emails", max_attempts=1)
+            ids = emails.enqueue_many(payloads)
+            until(lambda: not (stats := emails.stats()).pending and not stats.processing)
+            return [dead.last_error for dead in emails.dead_letters() if dead.id in ids]
+
+    def committed_rows() -> list[int]:
+        return sorted(number for (number,) in postgres_server.execute("SELECT number FROM receipts", database))
+
+    with running(["-c", handler], tmp_path, ROTA_URL=postgres_url):
+        (error,) = run_jobs({"rows": [-1], "raises": True}, {"rows": [0]})
+        assert "the address is invalid" in error
+        assert committed_rows() == [0]
+
+        (error,) = run_jobs({"rows": [-2, 0]}, {"rows": [1]})
+        assert "IntegrityError" in error
+
+        if ends_connections:
+            assert postgres_server.terminate_sessions(database)
+        assert run_jobs(*({"rows": [number]} for number in range(2, 22))) == []
+
+    assert committed_rows() == list(range(22))
 
 
 @pytest.mark.parametrize(("page", "name"), [("events", "orders"), ("queues", "emails")])
