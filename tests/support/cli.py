@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
 import subprocess
 import sys
 import termios
@@ -196,3 +197,15 @@ def dead_letter(store: rota.Store, errors_by_group: dict[str, str]) -> None:
 def states(store: rota.Store) -> list[str]:
     """Return the state of each job in the queue "q"."""
     return [job.state for job in store.queue("q").jobs()]
+
+
+def split_like_fish(line: str) -> list[str]:
+    """Split a command line by the rules in https://fishshell.com/docs/current/language.html#quotes.
+
+    Unlike sh, fish lets a backslash escape a quote or a backslash inside single quotes. Anything that is not a plain
+    literal, such as an unquoted `;` or `$`, fails the test.
+    """
+    part = r"""'((?:\\.|[^'\\])*)'|"([^"\\$]*)"|(\\\\|[\w@%+=:,./-])"""
+    words = [match[0] for match in re.finditer(f"(?:{part})+", line)]
+    assert " ".join(words) == line, "fish would interpret part of the line"
+    return ["".join(re.sub(r"\\([\\'])", r"\1", "".join(texts)) for texts in re.findall(part, word)) for word in words]

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
+from urllib.parse import unquote
 
 import pytest
 from fastapi import FastAPI
 from starlette.applications import Starlette
 from starlette.routing import Mount
+from starlette.types import Receive, Scope, Send
 
 import rota
 import rota.web
 from rota.web.proxy import with_prefix
+from support.links import CRAFTED_SEGMENTS, targets
 from support.wait import until
 
 from .conftest import Client, read_only
@@ -33,6 +37,25 @@ def test_urls_include_the_mount_prefix(store: rota.Store, framework: str) -> Non
     done = client.submit("/ops/rota/actions/pause", queue="mails")
     assert done.headers["Location"] == "/ops/rota/queues/detail?queue=mails"
     assert "Path=/ops/rota/" in done.headers["Set-Cookie"]
+
+
+@pytest.mark.parametrize("route", ["/actions/resume?queue=mails&all=1", "/jobs", "/nothing"])
+def test_path_parameter_cannot_lead_out_of_the_mount(store: rota.Store, route: str) -> None:
+    site = FastAPI()
+    site.mount("/t/{tenant}/rota", rota.web.app(store, authorize=lambda request, action: True))
+
+    async def server(scope: Scope, receive: Receive, send: Send) -> None:
+        """Decode the path once, as a real server does. The test client decodes it twice."""
+        await site(scope | {"path": unquote(scope["raw_path"])}, receive, send)
+
+    def targets_in_mount(tenant: str) -> list[str]:
+        page = Client(server).get(f"/t/{tenant}/rota{route}").text
+        return [re.sub("^/t/[^/]+/rota/", "mount/", target) for target in targets(page)]
+
+    expected = targets_in_mount("acme")
+    assert {"mount/static/rota.js", "mount/search", "mount/jobs"} <= set(expected)
+    for tenant in CRAFTED_SEGMENTS:
+        assert targets_in_mount(tenant) == expected, tenant
 
 
 @pytest.mark.parametrize(("prefix", "path"), [("/rota", ""), ("/rota", "/rota"), ("/ops/jobs", ""), ("/jobs", "")])

@@ -162,6 +162,17 @@ def test_token_is_exchanged_for_a_cookie(store: rota.Store) -> None:
     assert client.submit("/actions/pause", **FORM).status_code == 303
 
 
+@pytest.mark.parametrize("prefix", ["/user/ada@example.com", "/ops[eu]", "/ops(eu)", "/my%20ops"])
+def test_urls_match_the_path_of_the_cookie(store: rota.Store, prefix: str) -> None:
+    """A browser sends the cookie only to URLs that spell the prefix in the same way."""
+    signed_in = token_client(store, prefix).get(f"/jobs?token={TOKEN}", follow_redirects=False)
+    cookie, *attributes = signed_in.headers["Set-Cookie"].split("; ")
+    assert f"Path={prefix}" in attributes
+
+    page = token_client(store, prefix).get("/jobs", headers={"Cookie": cookie}).raise_for_status().text
+    assert page.count('="/') == page.count(f'="{prefix}/') > 0
+
+
 @pytest.mark.parametrize("guess", ["", TOKEN[:-1], f"{TOKEN}0", TOKEN.upper(), "pässword"])
 def test_only_the_exact_token_signs_in(store: rota.Store, guess: str) -> None:
     assert token_client(store).get("/jobs", params={"token": guess}).status_code == 403

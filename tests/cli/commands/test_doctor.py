@@ -137,6 +137,19 @@ def test_transactions_that_block_vacuum(warnings: Doctor, database: str, monkeyp
     assert vacuum_warnings() == []
 
 
+def test_name_of_a_prepared_transaction_is_not_run_as_sql(
+    warnings: Doctor, database: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(doctor, "MAX_BLOCKER_SECONDS", -1)
+    with psycopg.connect(database, autocommit=True) as connection:
+        connection.execute("BEGIN; CREATE TABLE orders (); PREPARE TRANSACTION $$a'; DROP TABLE rota.jobs; --$$")
+        (warning,) = [text for text in warnings() if "prepared transaction" in text]
+
+        connection.execute(warning.partition(", or run ")[2])
+
+        assert connection.execute("SELECT gid FROM pg_prepared_xacts").fetchall() == []
+
+
 def test_role_without_monitoring_privileges(warnings: Doctor, server: Server, database: str) -> None:
     name = database.rsplit("/", 1)[1]
     server.execute("CREATE ROLE shop LOGIN; GRANT USAGE ON SCHEMA rota TO shop", name)

@@ -13,7 +13,7 @@ import pytest
 
 import rota
 from rota.cli.errors import ExitCode
-from support.cli import Cli, Result, Shell
+from support.cli import Cli, Result, Shell, split_like_fish
 
 LARGE_INTEGER = 2**53 + 1
 
@@ -243,6 +243,10 @@ def test_a_task_is_not_a_queue(shell: Shell, run_here: Callable[..., Result]) ->
     assert job["name"].endswith("add")
     for queue in ("mail", "undeclared"):
         assert run_here("enqueue", queue, "{}", "--app", "shop").code == ExitCode.OK
+
+    group = r"a\'; reboot; #"
+    command = run_here("enqueue", "add", "{}", "--group", group, "--app", "shop").err.split("`")[1]
+    assert group in split_like_fish(command)
 
 
 def test_task_modules_that_only_a_worker_can_import(shell: Shell, run_here: Callable[..., Result]) -> None:

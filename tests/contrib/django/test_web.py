@@ -5,10 +5,18 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
+from django.test import Client, override_settings
+from django.urls import re_path
 
+import rota
+from rota.contrib.django import web
+from support.links import CRAFTED_SEGMENTS, targets
 from support.wait import WAIT_TIMEOUT
+
+from . import project  # noqa: F401 (configures Django)
 
 
 @pytest.mark.long
@@ -19,3 +27,26 @@ def test_the_dashboard_works_behind_a_login(tmp_path: Path) -> None:
         [sys.executable, site], cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False
     )
     assert done.stdout == "all pages as expected\n", done.stderr
+
+
+def test_link_cannot_choose_the_mount_prefix() -> None:
+    route = "/actions/resume"
+    with rota.open("memory://") as store:
+
+        class Urls:
+            urlpatterns = (re_path(r"^rota/(.*)", web.view(store, authorize=lambda request, action: True)),)
+
+        def visit(path: str) -> list[str]:
+            return targets(Client().get(f"/rota{path}?queue=mails&all=1").content.decode())
+
+        with override_settings(ROOT_URLCONF=Urls, ALLOWED_HOSTS=["testserver"]):
+            expected = visit(route)
+            assert {f"/rota{route}", "/rota/static/rota.js"} <= set(expected)
+
+            # The pattern's match ends at a newline. These links pad it to the length of the route at their end.
+            detour = quote("\n/../../../../rota/actions/purge?", safe="")
+            paths = [f"/{padding}{detour}{route}" for padding in ("_" * len(route), route)]
+            for segment in CRAFTED_SEGMENTS:
+                paths += [f"/{segment}{route}", f"{route}{segment}"]
+            for path in paths:
+                assert set(visit(path)) <= set(expected), path
