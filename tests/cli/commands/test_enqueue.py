@@ -244,6 +244,7 @@ def test_a_task_is_not_a_queue(shell: Shell, run_here: Callable[..., Result]) ->
     for queue in ("mail", "undeclared"):
         assert run_here("enqueue", queue, "{}", "--app", "shop").code == ExitCode.OK
 
+    # The suggestion repeats the arguments, which must not run as code when it is pasted into fish.
     group = r"a\'; reboot; #"
     command = run_here("enqueue", "add", "{}", "--group", group, "--app", "shop").err.split("`")[1]
     assert group in split_like_fish(command)

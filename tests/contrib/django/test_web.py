@@ -46,6 +46,7 @@ def test_link_cannot_choose_the_mount_prefix() -> None:
             # The pattern's match ends at a newline. These links pad it to the length of the route at their end.
             detour = quote("\n/../../../../rota/actions/purge?", safe="")
             paths = [f"/{padding}{detour}{route}" for padding in ("_" * len(route), route)]
+            # No other character reaches the prefix under this pattern, so these lead to a 404 page.
             for segment in CRAFTED_SEGMENTS:
                 paths += [f"/{segment}{route}", f"{route}{segment}"]
             for path in paths:

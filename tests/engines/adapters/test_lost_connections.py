@@ -40,11 +40,11 @@ def test_lost_connection_aborts_the_transaction(
             network.cut_reply_to = lambda request: True
 
         # Plain asyncpg cannot tell a lost connection from one that the application has closed.
-        with pytest.raises(
-            (TransactionAborted, TransactionError) if connect is Asyncpg else TransactionAborted
-        ) as caught:
+        expected = (TransactionAborted, TransactionError) if connect is Asyncpg else TransactionAborted
+        with pytest.raises(expected) as caught:
             queue.enqueue("second", tx=application.tx)
 
+        # asyncpg may not say whether the cause is an outage or an idle timeout.
         if connect is not Asyncpg and getattr(connect, "driver", None) != "asyncpg":
             assert caught.value.transient
         with suppress(Exception):  # Each library has its own error.
