@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import random
+from collections.abc import Container
 from typing import Any
 
 import rota
 from rota.client import transfer
+from rota.engines.protocol import Engine
 from rota.testing import ManualClock
 
 START = 1_800_000_000
@@ -111,12 +113,17 @@ def _batches(store: rota.Store, queue: rota.Queue) -> None:
 
 def snapshot(store: rota.Store) -> set[str]:
     """Return the store's records, without the details that engines may represent differently."""
+    return engine_snapshot(store.session.engine)
+
+
+def engine_snapshot(engine: Engine, skip: Container[str] = ("rate",)) -> set[str]:
+    """Like `snapshot`, for a bare engine. `skip` names the kinds of record to leave out."""
     ignored = {"schedule": "version", "audit": "id", "job": "group_claims", "batch": "callback"}
     return {
         json.dumps([kind, {**record._asdict(), ignored.get(kind, ""): None}], sort_keys=True)
-        for kind, records in transfer.dump(store.session.engine).pages
+        for kind, records in transfer.dump(engine).pages
         for record in records
-        if kind != "rate"
+        if kind not in skip
     }
 
 

@@ -44,7 +44,7 @@ class DumpedJob(NamedTuple):
     parked_until: int | None
     """In a transport, when the delay of the job's last nack ends."""
     group_claims: Sequence[GroupClaim]
-    """Only for a group's next job, newest first. A transport has at most one entry, with priority 0."""
+    """Newest first, at least for a group's next job. A transport has at most one entry, with priority 0."""
 
     @property
     def kept_until(self) -> int | None:
