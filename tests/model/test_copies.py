@@ -35,7 +35,7 @@ def engines(clock: Clock, warm_postgres_url: str, valkey_url: str) -> Iterator[d
         yield {name: stack.enter_context(temporary_engine(name, clock, urls.get(name, ""))) for name in ENGINES}
 
 
-@pytest.mark.parametrize("seeds", [range(5), pytest.param(range(5, 30), marks=pytest.mark.long)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 30), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
 @pytest.mark.parametrize("source_name", ENGINES)
 def test_stopped_store_can_be_copied(
