@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -24,6 +26,18 @@ def test_migrate_creates_the_schema(empty_postgres_url: str, cli: Cli) -> None:
         assert cli.ok(*command, "migrate", "--json").json["schema_version"] >= 1
     assert cli.ok(*command, "migrate", "--sql").out == "-- The schema is up to date.\n"
     cli.ok(*command, "stats")
+
+
+def test_only_migrate_and_writes_upgrade_a_file(tmp_path: Path, cli: Cli) -> None:
+    with closing(sqlite3.connect(tmp_path / "old.db")) as connection:
+        connection.executescript((Path(__file__).parents[2] / "releases/0.1.0/sqlite.sql").read_text(encoding="utf-8"))
+    command = ["--url", f"sqlite:///{tmp_path}/old.db"]
+
+    for words in ["stats"], ["jobs", "mails"], ["schedules", "list"], ["workers"]:
+        cli.ok(*command, *words)
+
+    assert cli.ok(*command, "migrate").out.startswith("Applied 002_compatible_versions")
+    assert cli.ok(*command, "migrate", "--json").json["applied"] == []
 
 
 def test_sql_does_not_report_on_a_stray_default_store(

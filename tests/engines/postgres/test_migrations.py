@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import psycopg
@@ -10,10 +11,11 @@ import pytest
 import rota
 from conformance.suite.fixtures import drain
 from rota.engines.postgres import migrations
-from rota.errors import EngineUnavailable, SchemaMismatch
+from rota.errors import EngineBusy, EngineUnavailable, SchemaMismatch
 from support.databases import Databases
 from support.forks import PROCESSES
 from support.postgres import Server
+from support.wait import until
 
 
 def open_and_enqueue(url: str) -> int:
@@ -42,6 +44,68 @@ def test_outdated_schema(empty_postgres_url: str, monkeypatch: pytest.MonkeyPatc
         with rota.open(empty_postgres_url, migrate=True) as after:
             before.queue("mail").enqueue("job")
             assert [job.payload for job in after.queue("mail").jobs()] == ["job"]
+
+
+@pytest.fixture
+def locked_store(empty_postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> Any:
+    """A store that needs a migration, and the open transaction that is in its way."""
+    with (
+        rota.open(empty_postgres_url, create=True) as store,
+        psycopg.connect(empty_postgres_url, application_name="backup") as connection,
+    ):
+        connection.execute("SELECT FROM rota.jobs")
+        scripts = [*migrations.migration_scripts(), "ALTER TABLE jobs ADD COLUMN later integer;"]
+        monkeypatch.setattr(migrations, "migration_scripts", lambda: scripts)
+        yield store, connection
+
+
+def test_waiting_migration_lets_others_pass(
+    empty_postgres_url: str, locked_store: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    store, connection = locked_store
+    with ThreadPoolExecutor() as threads:
+        migration = threads.submit(open_and_enqueue, empty_postgres_url)
+        try:
+            until(lambda: f"session {connection.info.backend_pid} (role postgres, backup" in caplog.text)
+            store.queue("mail").enqueue("before")
+            assert drain(store.queue("mail")) == ["before"]
+        finally:
+            connection.commit()
+        migration.result()
+
+    assert drain(store.queue("mail")) == ["job"]
+
+
+def test_blocked_migration_gives_up(
+    empty_postgres_url: str, locked_store: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, connection = locked_store
+    monkeypatch.setattr(migrations, "GIVE_UP_AFTER", 0)
+
+    with pytest.raises(EngineBusy, match=f"gave up .* session {connection.info.backend_pid} .*Nothing was changed"):
+        rota.open(empty_postgres_url, migrate=True)
+
+    assert store.diagnostics()["schema_version"] == migrations.newest().number - 1
+
+
+@pytest.mark.parametrize(
+    "trial", [None, "CREATE INDEX ON jobs (attempts);", "ALTER TABLE jobs ADD COLUMN later float DEFAULT random();"]
+)
+def test_migrations_neither_scan_nor_rewrite_a_table(empty_postgres_url: str, trial: str | None) -> None:
+    """Writes would wait for either. The trial migrations show that the check notices."""
+    first, *later = migrations.migration_scripts()
+    activity = """
+        SELECT relname, seq_scan + coalesce(idx_scan, 0), pg_relation_filenode(relid) FROM pg_stat_xact_user_tables
+        WHERE relname <> 'meta'
+    """
+    with psycopg.connect(empty_postgres_url) as connection:
+        connection.execute(first.encode())
+        before = set(connection.execute(activity))
+        for script in [*later, trial or ""]:
+            connection.execute(script.encode())
+        touched = {table for table, *_ in before - set(connection.execute(activity))}
+
+    assert touched == ({"jobs"} if trial else set())
 
 
 def test_newer_schema_is_accepted_while_compatible(postgres_url: str) -> None:

@@ -1,6 +1,7 @@
 """Schema versions and migrations."""
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -21,14 +22,80 @@ def test_a_newer_schema_is_refused(open_store: OpenStore, path: Path) -> None:
         open_store()
 
 
-def test_a_migration_keeps_existing_jobs(open_store: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    open_store().queue().enqueue("job")
-    scripts = (*migrations.load_migrations(), "ALTER TABLE rota_queues ADD COLUMN owner TEXT;")
-    monkeypatch.setattr(migrations, "load_migrations", lambda: scripts)
+@pytest.fixture
+def next_release(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
+    """A function that adds a migration until `monkeypatch.undo()`, and returns the new schema version."""
+
+    def add_migration() -> int:
+        scripts = (*migrations.load_migrations(), "ALTER TABLE rota_queues ADD COLUMN owner TEXT;")
+        monkeypatch.setattr(migrations, "load_migrations", lambda: scripts)
+        return len(scripts)
+
+    return add_migration
+
+
+def test_an_upgrade_can_be_rolled_back_and_repeated(
+    open_store: OpenStore, next_release: Callable[[], int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    version = next_release()
+    open_store().queue().enqueue("new")
+    monkeypatch.undo()
+    open_store().queue().enqueue("rolled back")
+    next_release()
 
     store = open_store()
 
-    assert store.diagnostics()["schema_version"] == len(scripts)
+    assert store.diagnostics()["schema_version"] == version
+    assert [job.payload for job in store.queue().jobs()] == ["new", "rolled back"]
+
+
+def test_an_incompatible_upgrade_refuses_older_releases(
+    open_store: OpenStore, next_release: Callable[[], int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(migrations, "COMPATIBLE_FROM", next_release())
+    open_store().close()
+    monkeypatch.undo()
+
+    with pytest.raises(rota.SchemaMismatch, match="upgrade Rota"):
+        open_store()
+
+
+@pytest.mark.parametrize("joins_transaction", [False, True])
+def test_without_create_only_a_write_migrates(
+    open_store: OpenStore, path: Path, next_release: Callable[[], int], joins_transaction: bool
+) -> None:
+    open_store().queue().enqueue("job")
+    version = next_release()
+    store = open_store(create=False)
+
+    with connect(path) as connection:
+        assert store.queue().stats().pending == 1
+        assert migrations.schema_version(connection, str(path)) == version - 1
+
+        connection.execute("BEGIN")
+        store.queue().enqueue("job", tx=connection if joins_transaction else None)
+        connection.execute("ROLLBACK")
+        assert migrations.schema_version(connection, str(path)) == version
+
+
+def test_a_schema_that_is_too_old_to_read_needs_the_command(
+    open_store: OpenStore, next_release: Callable[[], int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    open_store().close()
+    monkeypatch.setattr(migrations, "READABLE_FROM", version := next_release())
+
+    with pytest.raises(rota.SchemaMismatch, match="run `rota migrate --url sqlite:"):
+        open_store(create=False)
+    assert open_store(create=False, migrate=True).diagnostics()["schema_version"] == version
+
+
+def test_a_migration_keeps_existing_jobs(open_store: OpenStore, next_release: Callable[[], int]) -> None:
+    open_store().queue().enqueue("job")
+    version = next_release()
+
+    store = open_store()
+
+    assert store.diagnostics()["schema_version"] == version
     assert store.queue().stats().pending == 1
 
 

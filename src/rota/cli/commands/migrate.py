@@ -24,8 +24,11 @@ def migrate(ctx: CliContext, sql: bool) -> None:
     is_created = ctx.create_if_named(migrate=True)
     store = ctx.store
     version = store.diagnostics().get("schema_version")
+    applied = list(store.session.engine.applied_migrations)
     text = f"Created the store {store.url}." if is_created else f"The schema of {store.url} is up to date."
-    ctx.print_result({"schema_version": version, "created": is_created}, text)
+    if applied and not is_created:
+        text = f"Applied {', '.join(applied)}. {text}"
+    ctx.print_result({"schema_version": version, "created": is_created, "applied": applied}, text)
 
 
 def _pending_sql(ctx: CliContext) -> str:

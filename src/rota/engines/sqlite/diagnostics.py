@@ -28,7 +28,7 @@ def collect(db: Database, file: DatabaseFile) -> dict[str, Any]:
         "file_mode": f"{mode:04o}",
         # Recent jobs are in the WAL, which keeps the mode that the database had when it was opened.
         "readable_by_others": any(_is_exposed(file.path + suffix) for suffix in ("", "-wal", "-shm")),
-        "schema_version": db.scalar("SELECT schema_version FROM rota_meta"),
+        "schema_version": file.schema_version,
         "newest_schema_version": len(migrations.load_migrations()),
         "page_size": db.scalar("PRAGMA page_size"),
         "pages": db.scalar("PRAGMA page_count"),

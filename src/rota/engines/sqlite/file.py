@@ -15,9 +15,10 @@ from urllib.parse import quote
 from rota.engines.base.mutex import Mutex
 from rota.engines.sqlite import migrations, read_lock
 from rota.engines.sqlite.errors import TRANSIENT_ERRNOS, is_busy
-from rota.errors import EngineBusy, EngineUnavailable
+from rota.errors import EngineBusy, EngineUnavailable, SchemaMismatch
 from rota.utils import forks
 from rota.utils.clock import monotonic
+from rota.utils.commands import Command, StoreSelector
 
 logger = logging.getLogger("rota")
 
@@ -37,7 +38,8 @@ _unusable_files: dict[FileId | None, str] = {}
 class DatabaseFile:
     """One database file and its connection settings."""
 
-    def __init__(self, path: str, durability: Durability, busy_timeout: float, *, create: bool) -> None:
+    def __init__(self, path: str, durability: Durability, busy_timeout: float, *, create: bool, migrate: bool) -> None:
+        """Check the file. Without `migrate`, an older schema is left as it is until the first write."""
         if sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
             required = ".".join(map(str, MIN_SQLITE_VERSION))
             raise EngineUnavailable(
@@ -48,7 +50,13 @@ class DatabaseFile:
         self.busy_timeout = busy_timeout
         self.has_statistics = False
         """Whether the last writer to connect had to leave planner statistics on Rota's tables."""
+        self.schema_version = 0
+        """As the writer found or left it when it last connected."""
+        self.is_outdated = False
+        """Whether the schema still has to be migrated before anything is written."""
+        self.applied_migrations: list[str] = []
         self._create = create
+        self._migrate = migrate
         _creation_mutex.get().run(busy_timeout, self._ensure_exists)
         self.id = file_id(self.path)
         self._wal_path = f"{self.path}-wal"
@@ -113,7 +121,8 @@ class DatabaseFile:
         )
 
     def _configure(self, connection: sqlite3.Connection, read_only: bool) -> None:
-        is_new = migrations.schema_version(connection, self.path) == 0
+        version = migrations.schema_version(connection, self.path)
+        is_new = version == 0
         if is_new and not self._create:
             raise EngineUnavailable(
                 f"{self.path} has no Rota tables: the first enqueue or worker creates them", missing=True
@@ -130,9 +139,14 @@ class DatabaseFile:
         if read_only:
             connection.execute("PRAGMA query_only = ON")
             return
+        if not self._migrate and 0 < version < migrations.READABLE_FROM:
+            command = StoreSelector.for_url(f"sqlite:///{quote(self.path)}", store_id="").inline(Command("migrate"))
+            raise SchemaMismatch(f"{self.path} has schema version {version}, which is too old to read: run {command}")
         try:
             self._enable_wal(connection)
-            migrations.migrate(connection, self.path)
+            if self._migrate or is_new:
+                self.applied_migrations += migrations.migrate(connection, self.path)
+                version = migrations.schema_version(connection, self.path)
         except sqlite3.Error as error:
             if is_new and is_busy(error):
                 raise EngineBusy(
@@ -140,7 +154,13 @@ class DatabaseFile:
                     "is your own transaction, open the store before it begins"
                 ) from error
             raise
+        self.schema_version = version
+        self.is_outdated = version < len(migrations.load_migrations())
         self.has_statistics = not migrations.delete_statistics(connection)
+
+    def allow_migration(self) -> None:
+        """Let the next writer that connects migrate the schema."""
+        self._migrate = True
 
     def _enable_wal(self, connection: sqlite3.Connection) -> None:
         if connection.execute("PRAGMA journal_mode").fetchone()[0] == "wal":

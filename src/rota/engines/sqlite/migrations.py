@@ -1,20 +1,29 @@
-"""Schema migrations. Each numbered file in `sql/` is one schema version."""
+"""Schema migrations. Each numbered file in `sql/` is one schema version, and is never edited once it has been released.
+
+`rota_meta` records two numbers. `migrated_to` is the file's version. `schema_version` is the oldest version whose
+releases can use the file: every release refuses a file where it is higher than its own, and 0.1.0 reads nothing else.
+"""
 
 import re
 import sqlite3
 from collections.abc import Iterator
 from functools import cache
 from importlib.resources import files
+from importlib.resources.abc import Traversable
 
 from rota.engines.sqlite.errors import is_busy
 from rota.errors import SchemaMismatch
+
+COMPATIBLE_FROM = 1
+"""The oldest schema version whose releases can use the current schema."""
+READABLE_FROM = 1
+"""The oldest schema version that this release can read without migrating it."""
 
 
 @cache
 def load_migrations() -> tuple[str, ...]:
     """Return the migration scripts, oldest first."""
-    scripts = sorted(files("rota.engines.sqlite").joinpath("sql").iterdir(), key=lambda script: script.name)
-    return tuple(script.read_text(encoding="utf-8") for script in scripts if script.name.endswith(".sql"))
+    return tuple(script.read_text(encoding="utf-8") for script in _list_migrations())
 
 
 def data_tables() -> list[str]:
@@ -30,27 +39,31 @@ def schema_version(connection: sqlite3.Connection, path: str) -> int:
     """
     if not _has_table(connection, "rota_meta"):
         return 0
-    version: int = connection.execute("SELECT schema_version FROM rota_meta").fetchone()[0]
-    if version > len(load_migrations()):
+    cursor = connection.execute("SELECT * FROM rota_meta")
+    meta: dict[str, int] = dict(zip([column[0] for column in cursor.description], cursor.fetchall()[0], strict=True))
+    if meta["schema_version"] > len(load_migrations()):
         raise SchemaMismatch(
-            f"{path} has schema version {version}, but this version of Rota supports {len(load_migrations())}: "
-            "upgrade Rota"
+            f"{path} needs schema version {meta['schema_version']}, but this version of Rota supports "
+            f"{len(load_migrations())}: upgrade Rota"
         )
-    return version
+    return meta.get("migrated_to", 1)
 
 
-def migrate(connection: sqlite3.Connection, path: str) -> None:
-    """Apply pending migrations in one transaction. Safe to call from several processes at once."""
+def migrate(connection: sqlite3.Connection, path: str) -> list[str]:
+    """Apply pending migrations in one transaction, and return their names. Several processes may do so at once."""
     scripts = load_migrations()
-    if schema_version(connection, path) == len(scripts):
-        return
+    if schema_version(connection, path) >= len(scripts):
+        return []
     with connection:
         connection.execute("BEGIN IMMEDIATE")
         # Read the version again under the lock: another process may have migrated first.
-        for script in scripts[schema_version(connection, path) :]:
+        if (installed := schema_version(connection, path)) >= len(scripts):
+            return []
+        for script in scripts[installed:]:
             for statement in _split_statements(script):
                 connection.execute(statement)
-        connection.execute("UPDATE rota_meta SET schema_version = ?", (len(scripts),))
+        connection.execute("UPDATE rota_meta SET migrated_to = ?, schema_version = ?", (len(scripts), COMPATIBLE_FROM))
+    return [script.name.removesuffix(".sql") for script in _list_migrations()[installed:]]
 
 
 def delete_statistics(connection: sqlite3.Connection) -> bool:
@@ -76,6 +89,11 @@ def has_other_tables(connection: sqlite3.Connection) -> bool:
     """Return whether the file has tables of the application."""
     tables = connection.execute("SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB 'sqlite_*'")
     return bool({name for (name,) in tables} - {"rota_meta", *data_tables()})
+
+
+def _list_migrations() -> list[Traversable]:
+    entries = files("rota.engines.sqlite").joinpath("sql").iterdir()
+    return sorted((entry for entry in entries if entry.name.endswith(".sql")), key=lambda entry: entry.name)
 
 
 def _has_table(connection: sqlite3.Connection, name: str) -> bool:
