@@ -30,6 +30,9 @@ jobs:
       options: --init
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0  # tests/releases runs the last release.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run ${{ matrix.group }}
 
   # The README's two commands.

@@ -16,8 +16,8 @@ WRITTEN_AT = 1_800_000_000
 DAY = 86_400
 
 
-def write(store: rota.Store, clock: ManualClock) -> None:
-    """Populate a store. Released snapshots depend on this data, so add new features in a separate function."""
+def write(store: rota.Store, clock: ManualClock, release: str) -> None:
+    """Populate a store as a release did. Its snapshot depends on this data, so add new features for later ones only."""
     applications.write(store)
     _write_jobs(store, clock)
     _write_groups(store, clock)
@@ -30,13 +30,24 @@ def write(store: rota.Store, clock: ManualClock) -> None:
     store.log_action("ada@laptop", "rota redrive mails 17", queue="mails", outcome="1 job", ids=[17])
     metrics = [NewMetric("mails", "send_receipt", 3, 2, 1, 1_500_000)]
     store.session.engine.monitoring.report(WorkerReport("worker", None, ["mails", "steps"], metrics))
+    if release != "0.1.0":
+        write_job_without_its_key(store)
 
 
-def export() -> str:
+def write_job_without_its_key(store: rota.Store) -> None:
+    """Redrive a job whose unique key another job has taken in the meantime."""
+    invoices = store.queue("invoices")
+    first = invoices.enqueue("first", unique_key="invoice")
+    invoices.claim_one("worker").fail("no such customer")
+    invoices.enqueue("second", unique_key="invoice")
+    invoices.redrive([first])
+
+
+def export(release: str) -> str:
     """Return the export file of a populated store."""
     clock, lines = ManualClock(WRITTEN_AT), list[str]()
     with rota.open("memory://", clock=clock) as store:
-        write(store, clock)
+        write(store, clock, release)
         # An export refuses live workers, valid leases, and jobs that the next claim would dead-letter.
         clock.advance(DAY)
         for name in store.queues():

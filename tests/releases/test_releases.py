@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import random
 import re
@@ -51,7 +52,7 @@ def old_url(engine: str, release: str, tmp_path: Path, request: pytest.FixtureRe
     return url
 
 
-def exercise(url: str, *, populate: bool) -> list[Any]:
+def exercise(release: str, url: str, *, populate: bool) -> list[Any]:
     """Return a store's contents, a log of processing all its jobs, and its contents afterwards.
 
     Then check that the unfinished work of its applications resumes correctly.
@@ -59,7 +60,7 @@ def exercise(url: str, *, populate: bool) -> list[Any]:
     clock = ManualClock(contents.WRITTEN_AT)
     with rota.open(url, clock=clock, rng=random.Random(1), migrate=True) as store:
         if populate:
-            contents.write(store, clock)
+            contents.write(store, clock, release)
     clock.set(contents.WRITTEN_AT + 60)
     with rota.open(url, clock=clock, rng=random.Random(1)) as store:
         results = [contents.read(store), contents.process(store, clock), contents.read(store)]
@@ -67,12 +68,12 @@ def exercise(url: str, *, populate: bool) -> list[Any]:
         return results
 
 
-def transcript(url: str, *, populate: bool) -> list[str]:
+def transcript(release: str, url: str, *, populate: bool) -> list[str]:
     """Exercise a store, and split the results into short pieces for a readable diff.
 
     IDs are replaced by their rank, because restores and empty claims leave gaps in the sequence.
     """
-    text = repr(exercise(url, populate=populate))
+    text = repr(exercise(release, url, populate=populate))
     ids = {int(id) for _, id in _ID.findall(text)}
     ranks = {str(id): str(rank) for rank, id in enumerate(sorted(ids))}
     return re.split(r", (?=\w+=)", _ID.sub(lambda match: match[1] + ranks[match[2]], text))
@@ -80,7 +81,8 @@ def transcript(url: str, *, populate: bool) -> list[str]:
 
 def assert_same(release: str, old_url: str, new_url: str, *, populate: bool) -> None:
     try:
-        pairs = zip(transcript(old_url, populate=False), transcript(new_url, populate=populate), strict=True)
+        before, after = transcript(release, old_url, populate=False), transcript(release, new_url, populate=populate)
+        pairs = zip(before, after, strict=True)
         assert [(old, new) for old, new in pairs if old != new] == []
     except Exception as error:
         error.add_note(ADVICE.format(release))
@@ -95,7 +97,7 @@ def test_snapshot_behaves_like_a_new_store(release: str, engine: str, old_url: s
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_export_imports_like_a_new_one(release: str, tmp_path: Path) -> None:
-    exports = {"old": (HERE / release / "export.jsonl").read_text(encoding="utf-8"), "new": contents.export()}
+    exports = {"old": (HERE / release / "export.jsonl").read_text(encoding="utf-8"), "new": contents.export(release)}
     for name, text in exports.items():
         with rota.open(f"sqlite:///{tmp_path}/{name}.db", clock=ManualClock(contents.WRITTEN_AT + 30)) as store:
             transfer.load(store.session.engine, transfer.read_export(text.splitlines()))
@@ -105,3 +107,18 @@ def test_export_imports_like_a_new_one(release: str, tmp_path: Path) -> None:
 
 def test_current_release_has_a_snapshot() -> None:
     assert rota.__version__ in RELEASES, "run `python tools/generate.py`"
+
+
+def test_released_snapshots_and_migrations_are_frozen() -> None:
+    root = HERE.parents[1]
+    released = re.findall(r"(?m)^## (\S+) - \d{4}-\d\d-\d\d$", (root / "CHANGELOG.md").read_text(encoding="utf-8"))
+    files = [
+        *root.glob("src/rota/engines/**/[0-9][0-9][0-9]_*.sql"),
+        *(f for r in released for f in (HERE / r).iterdir()),
+    ]
+
+    found = {f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.relative_to(root).as_posix()}" for file in files}
+
+    frozen = set((HERE / "frozen.sha256").read_text(encoding="utf-8").splitlines())
+    assert not frozen - found, "users' stores depend on these files: restore them, and add a migration instead"
+    assert not found - frozen, "add these lines to tests/releases/frozen.sha256"

@@ -54,7 +54,7 @@ def main() -> None:
     with closing(valkey.Server()) as keyspace:
         _fill(keyspace.url())
         _save(folder / "valkey.jsonl", _commands(keyspace.execute))
-    _save(folder / "export.jsonl", contents.export().splitlines())
+    _save(folder / "export.jsonl", contents.export(rota.__version__).splitlines())
 
 
 def _fill(url: str) -> None:
@@ -62,7 +62,7 @@ def _fill(url: str) -> None:
 
     clock = ManualClock(contents.WRITTEN_AT)
     with rota.open(url, clock=clock, migrate=True) as store:
-        contents.write(store, clock)
+        contents.write(store, clock, rota.__version__)
 
 
 def _dump(program: Path, url: str) -> Iterable[str]:

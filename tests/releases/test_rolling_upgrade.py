@@ -1,0 +1,96 @@
+"""The last release's workers and producers keep working through a migration, and then beside new ones."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import rota
+from support.wait import WAIT_TIMEOUT, until
+from support.workers import is_empty
+
+from .history import ROOT, VERSION
+
+OLD, NEW = VERSION, rota.__version__
+WORKER = ("-m", "rota", "worker", "shop", "--quiet")
+
+
+class Fleet:
+    """Processes of either version that run `shop.py` on one store."""
+
+    def __init__(self, folder: Path, url: str, last_release: Path) -> None:
+        self.folder, self.url = folder, url
+        self.roots = {OLD: last_release, NEW: ROOT}
+        self.processes: list[subprocess.Popen[bytes]] = []
+        shutil.copy(Path(__file__).with_name("shop.py"), folder)
+        (folder / "events.log").touch()
+
+    def start(self, version: str, *arguments: str) -> subprocess.Popen[bytes]:
+        environment = os.environ | {"ROTA_URL": self.url, "PYTHONPATH": str(self.roots[version] / "src")}
+        self.processes.append(subprocess.Popen([sys.executable, *arguments], cwd=self.folder, env=environment))
+        return self.processes[-1]
+
+    def events(self) -> list[list[str]]:
+        """Return the worker's version, the tenant and the event of each line."""
+        return [line.split() for line in (self.folder / "events.log").read_text().split("\n")[:-1]]
+
+    def wait_for_work(self, version: str, tenant: str) -> None:
+        """Wait until a version's workers have done some more of a tenant's jobs, including a workflow."""
+        start = len(self.events())
+
+        def has_worked() -> bool:
+            assert not any(process.poll() for process in self.processes), "a process has failed"
+            events = [event for *source, event in self.events()[start:] if source == [version, tenant]]
+            return len(events) >= 10 and any(event.endswith("b") for event in events)
+
+        until(has_worked)
+
+
+@pytest.fixture
+def fleet(engine: str, tmp_path: Path, last_release: Path, request: pytest.FixtureRequest) -> Iterator[Fleet]:
+    fixture = {"postgresql": "empty_postgres_url", "valkey": "valkey_url"}.get(engine)
+    url = request.getfixturevalue(fixture) if fixture else f"sqlite:///{tmp_path}/shop.db?durability=normal&timeout=60"
+    yield (fleet := Fleet(tmp_path, url, last_release))
+    for process in fleet.processes:
+        process.kill()
+        process.wait()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
+def test_no_job_is_lost_repeated_or_reordered(fleet: Fleet) -> None:
+    assert fleet.start(OLD, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+    old_worker, producers = fleet.start(OLD, *WORKER), [fleet.start(OLD, "shop.py", "ada")]
+    fleet.wait_for_work(OLD, "ada")
+
+    assert fleet.start(NEW, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+    producers += [fleet.start(NEW, "shop.py", "bob"), fleet.start(OLD, "shop.py", "cy")]
+    fleet.wait_for_work(OLD, "bob")
+
+    new_worker = fleet.start(NEW, *WORKER)
+    for version in NEW, OLD:
+        for tenant in "ada", "bob", "cy":
+            fleet.wait_for_work(version, tenant)
+
+    # A rollback: a new process of the old version finishes the work.
+    fleet.start(OLD, *WORKER)
+    for worker in new_worker, old_worker:
+        worker.terminate()
+        assert worker.wait(WAIT_TIMEOUT) == 0
+    fleet.wait_for_work(OLD, "bob")
+    (fleet.folder / "stop").touch()
+    assert [producer.wait(WAIT_TIMEOUT) for producer in producers] == [0, 0, 0]
+    with rota.open(fleet.url) as store:
+        until(lambda: is_empty(store.queue("ledger")))
+        assert store.queue("ledger").stats().dead == 0
+
+    for tenant in "ada", "bob", "cy":
+        count = int((fleet.folder / f"{tenant}.count").read_text())
+        expected = [f"{number}{part}" for number in range(count) for part in ("a" if number % 5 else "ab")]
+        assert [event for _, owner, event in fleet.events() if owner == tenant] == expected
