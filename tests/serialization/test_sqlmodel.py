@@ -17,7 +17,7 @@ from sqlmodel.ext.asyncio.session import AsyncSession
 from typing_extensions import TypedDict
 
 import rota
-from rota.serialization import typed
+from rota.serialization import schemas
 
 T = TypeVar("T")
 
@@ -248,7 +248,7 @@ def test_a_shared_model_is_not_checked_once_per_path() -> None:
         left, right = (pydantic.create_model(f"{side}{level}", inner=(model, ...)) for side in ("Left", "Right"))
         model = pydantic.create_model(f"Level{level}", left=(left | None, None), right=(right | None, None))
 
-    with patch.object(typed, "_is_table", wraps=typed._is_table) as is_table:
+    with patch.object(schemas, "is_table", wraps=schemas.is_table) as is_table:
         rota.TypedCodec(model)
 
     assert 1 <= is_table.call_args_list.count(call(leaf)) <= 2  # pydantic may copy it for each model that names it.

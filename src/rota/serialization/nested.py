@@ -1,0 +1,81 @@
+"""Walking the parts of a value, and the error that names one of them."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import deque
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import pydantic
+
+from rota.serialization.codecs import MAX_DEPTH
+
+Path = tuple[Any, ...]
+"""The field names, keys and indexes that lead to a nested value."""
+
+SCALARS = frozenset({str, int, float, bool, type(None)})
+TABLE_PROBLEM = "{} is a table model and cannot be stored: pass an ID instead, or a model without table=True"
+
+
+class ValidationError(TypeError):
+    """A value does not match its annotation, or would not survive serialization.
+
+    The message names the value's path and type, but never quotes it: it may end up in a job's stored error, which is
+    neither encrypted nor redacted.
+    """
+
+    def __init__(self, path: Path, problem: str) -> None:
+        super().__init__(path, problem)
+        self.path = path
+        self.problem = problem
+
+    def describe(self, root: str = "") -> str:
+        """Format the error as `root.lines[0].price: problem`."""
+        location = (root + format_path(self.path)).lstrip(".")
+        return f"{location}: {self.problem}" if location else self.problem
+
+    def __str__(self) -> str:
+        return self.describe()
+
+
+def format_path(path: Path) -> str:
+    return "".join(f".{step}" if isinstance(step, str) else f"[{step}]" for step in path)
+
+
+def children(value: Any) -> Mapping[Any, Any] | None:
+    """Return a container's items or an object's fields. Return None for values that are compared as a whole."""
+    if isinstance(value, dict):
+        return value
+    if isinstance(value, list | tuple | deque):
+        return dict(enumerate(value))
+    if isinstance(value, pydantic.BaseModel):
+        fields = {name: vars(value).get(name) for name in type(value).model_fields}
+        return fields | (value.model_extra or {}) | (value.__pydantic_private__ or {})
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
+    return None
+
+
+def find_models(value: Any, path: Path = ()) -> Iterator[tuple[str, pydantic.BaseModel]]:
+    """Yield every pydantic model nested in a value, with its formatted path."""
+    if len(path) >= MAX_DEPTH:
+        raise ValidationError(path[:1], f"the value contains itself or is nested more than {MAX_DEPTH} levels deep")
+    if isinstance(value, pydantic.BaseModel):
+        if is_table(type(value)):  # The schema does not reveal a row that is annotated as `Any` or as its base class.
+            raise ValidationError(path, TABLE_PROBLEM.format(type(value).__name__))
+        yield format_path(path), value
+    for key, child in (children(value) or {}).items():
+        if type(child) not in SCALARS:
+            yield from find_models(child, (*path, key))
+
+
+def is_table(model: type) -> bool:
+    """Return whether a pydantic model is a SQLModel class with `table=True`.
+
+    Its rows lose data in ways that the round trip in `Serializer.encode` cannot detect. After a commit, SQLAlchemy
+    removes a row's values from `__dict__`, which is where pydantic reads them. SQLModel does not validate rows, so the
+    empty one would read back without an error, and seem unchanged. Relationships are not fields, so they would be lost
+    even without a commit.
+    """
+    return "__mapper__" in vars(model)

@@ -1,0 +1,90 @@
+"""Finding and describing what a round trip through JSON has changed in a value."""
+
+from __future__ import annotations
+
+import math
+import pathlib
+from collections.abc import Mapping, Sequence
+from datetime import datetime, time
+from decimal import Decimal
+from typing import Any
+
+import pydantic
+
+from rota.serialization.nested import SCALARS, Path, ValidationError, children, find_models
+
+
+def check_unchanged(sent: Any, received: Any, path: Path = ()) -> None:
+    """Raise a ValidationError for the first part of a value that differs after a round trip."""
+    before, after = children(sent), children(received)
+    if before is None or after is None:
+        if not _is_equal(sent, received):
+            raise ValidationError(path, _describe_change(sent, received))
+        return
+    if not _is_same_kind(sent, received) or before.keys() != after.keys():
+        raise ValidationError(path, _describe_change(sent, received))
+    for key, child in before.items():
+        if type(child) not in SCALARS or child != after[key]:
+            check_unchanged(child, after[key], (*path, key))
+    if isinstance(sent, pydantic.BaseModel) and (names := sent.model_fields_set ^ received.model_fields_set):
+        raise ValidationError((*path, min(names)), "the model's serializer loses whether this field is set: set it")
+
+
+def has_all_members(sent: Any, received: Any) -> bool:
+    """Return whether a round trip kept every member. pydantic drops those that a TypedDict does not declare."""
+    before, after = children(sent) or {}, children(received)
+    if after is None:
+        return True
+    return len(before) <= len(after) and all(has_all_members(child, after.get(key)) for key, child in before.items())
+
+
+def _is_same_kind(sent: Any, received: Any) -> bool:
+    if isinstance(sent, Mapping | Sequence):
+        return isinstance(sent, type(received))
+    # A generic model such as Page(...) is read back as its subclass Page[int].
+    return isinstance(received, type(sent))
+
+
+def _is_equal(sent: Any, received: Any) -> bool:
+    if isinstance(sent, datetime | time) and isinstance(received, datetime | time):
+        # `==` is always false in the hour that repeats when daylight saving time ends.
+        return sent.isoformat() == received.isoformat() and (sent.tzinfo is None) == (received.tzinfo is None)
+    if isinstance(sent, float | Decimal) and repr(sent) == repr(received):
+        return True  # NaN is not equal to itself.
+    # Arrays and SQL expressions answer `==` with an object. So does numpy's subclass of float.
+    are_floats = isinstance(sent, float) and isinstance(received, float)
+    return (sent == received) is True or (are_floats and repr(float(sent)) == repr(float(received)))
+
+
+def _describe_change(sent: Any, received: Any) -> str:
+    given, actual = ("Path" if isinstance(value, pathlib.Path) else type(value).__name__ for value in (sent, received))
+    if received == object.__repr__(sent):
+        return f"{given} cannot be stored: pass an ID or plain data instead"
+    if isinstance(sent, pydantic.SecretStr | pydantic.SecretBytes | pydantic.Secret):
+        return f"{given} would be stored as asterisks: look the secret up in the task instead"
+    if given != actual:
+        return f"{given} would arrive as {actual}: convert it to {actual}, or annotate it as exactly {given}"
+    return (
+        f"the {given} would arrive changed: annotate its exact type, and make sure that its validators are idempotent"
+    )
+
+
+def check_model_bytes(value: Any) -> None:
+    """Raise a ValidationError for binary data in a model that stores bytes as UTF-8, which is pydantic's default."""
+    for path, model in find_models(value):
+        if model.model_config.get("ser_json_bytes", "utf8") != "utf8":
+            continue
+        for name, field in model:
+            if isinstance(field, bytes) and field.decode(errors="ignore").encode() != field:
+                advice = 'binary data needs ser_json_bytes="base64" and val_json_bytes="base64" in the model_config'
+                raise ValidationError((f"{path}.{name}".lstrip("."),), advice) from None
+
+
+def check_scalars(value: Any, path: Path = ()) -> None:
+    """Raise a ValidationError for a scalar that JSON cannot hold. pydantic reports these without a path, or as null."""
+    if isinstance(value, float) and not math.isfinite(value):
+        raise ValidationError(path, f"{value!r} is not a finite number") from None
+    if isinstance(value, str) and value.encode(errors="ignore").decode() != value:
+        raise ValidationError(path, "the text contains a lone surrogate: pass bytes instead") from None
+    for key, child in (children(value) or {}).items():
+        check_scalars(child, (*path, key))
