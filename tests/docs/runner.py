@@ -5,7 +5,7 @@
 - `console` blocks run in a shell. Each command must succeed, and match its output if the page shows any.
 - In expected output, `...` matches any text.
 - Guides omit the URL for brevity, so the warning about that is ignored, except on the pages that new users start with.
-- No example may get a warning that it has swallowed a retry or replaced a task.
+- No example may get a warning that it has replaced a task.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _FILE = re.compile(r"# (?P<name>[\w./-]+\.py)\n")
 _COMMAND = re.compile(r"^\$ (?P<command>(?:.*\\\n)*.*)\n(?P<output>(?:(?!\$ ).*\n)*)", re.MULTILINE)
 
 _FALLBACK_WARNING = re.compile(r"^.*ROTA_URL is not set, .*\n", re.MULTILINE)
-_MISTAKE_WARNING = re.compile(r"retry_ignored|was defined again")
+_MISTAKE_WARNING = re.compile(r"was defined again")
 _FIRST_PAGES = re.compile(r"(README|quickstart|docs/index|fastapi|flask)\.md:")
 
 

@@ -172,6 +172,7 @@ def test_contract_has_every_clause_that_the_conformance_suite_tests() -> None:
     others = {"P5", "P6", "R5", "M1", "M2", "M3", "M4"}
     others |= {f"K{number}" for number in range(1, 22)}  # See tests/worker.
     others |= {"K22"}  # See tests/engines/valkey.
+    others |= {"K23"}  # See tests/worker.
     others |= {"O1", "O3", "O4"}  # See tests/tasks.
     others |= {f"Y{number}" for number in range(1, 8)}  # See tests/contrib/celery.
     others |= {"X9"}  # Only on PostgreSQL.

@@ -1,8 +1,4 @@
-"""A task that a job calls as a function is part of that job, and its ack is warned of. Contract: K20.
-
-Rota warns once per call site and process. So that the tests do not depend on each other, those about the warning load
-their tasks from a file of their own.
-"""
+"""A task that a job calls as a function is part of that job, but its ack does not finish it. Contract: K20."""
 
 from __future__ import annotations
 
@@ -10,7 +6,7 @@ import asyncio
 import os
 import runpy
 from collections.abc import AsyncIterator, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -54,20 +50,6 @@ def serve_in_child():
 """
 
 
-def warning(folder: Path, method: str, job_name: str) -> str:
-    """Return the warning about the line of `SHOP` that calls `method`."""
-    line = SHOP.partition(f".{method}()")[0].count("\n") + 1
-    return (
-        f"ack() at {folder / 'script.py'}:{line} finishes the whole {job_name!r} job, because that job called this "
-        "task as a function. Its remaining work can be lost, and any further ack fails. Enqueue the task instead of "
-        "calling it"
-    )
-
-
-def logged_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
-    return [record.message for record in caplog.records if (record.name, record.levelname) == ("rota.tasks", "WARNING")]
-
-
 @pytest.fixture
 def shop(tmp_path: Path) -> Iterator[Any]:
     (tmp_path / "script.py").write_text(SHOP)
@@ -79,7 +61,7 @@ def shop(tmp_path: Path) -> Iterator[Any]:
 
 @pytest.fixture(params=["worker", "drain"])
 def run_jobs(shop: Any, request: pytest.FixtureRequest) -> Any:
-    return shop.app.drain if request.param == "drain" else lambda: shop.app.run(burst=True)
+    return lambda: shop.app.drain(raises=False) if request.param == "drain" else shop.app.run(burst=True)
 
 
 # What the call shares with its job
@@ -172,61 +154,84 @@ def test_a_called_task_has_no_timeout_or_process_of_its_own(app: rota.App) -> No
         assert result.get(0) == os.getpid()
 
 
-# The warning
+# Acks
 
 
-@pytest.mark.parametrize(("name", "method"), [("serve_all", "ack"), ("aserve_all", "aack")])
-def test_a_called_tasks_ack_finishes_the_job_with_one_warning(
-    shop: Any, run_jobs: Any, name: str, method: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    for _ in range(2):
-        result = getattr(shop, name).enqueue()
-        run_jobs()
-        assert result.record().state == "done"
+@pytest.mark.parametrize("name", ["serve_all", "aserve_all"])
+def test_a_second_called_ack_dead_letters_the_job(shop: Any, run_jobs: Any, name: str) -> None:
+    result = getattr(shop, name).enqueue()
+    run_jobs()
 
-    assert shop.acks == [True, False, False] * 2
-    assert logged_warnings(caplog) == [warning(tmp_path, method, name)]
+    assert (shop.acks, result.record().state) == ([True], "dead")
+    assert "Enqueue such a task instead of calling it" in result.record().last_error
 
 
-def test_each_call_site_gets_its_own_warning(shop: Any, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    shop.serve_all.enqueue()
-    shop.aserve_all.enqueue()
-    shop.app.drain()
+@pytest.mark.parametrize("then", ["return", "raise", "call again"])
+def test_a_called_tasks_write_commits_once(app: rota.App, jobs: Any, then: str) -> None:
+    ledger = jobs.store.queue("ledger")
 
-    assert logged_warnings(caplog) == [warning(tmp_path, "ack", "serve_all"), warning(tmp_path, "aack", "aserve_all")]
+    @app.task
+    def deposit() -> None:
+        with jobs.store.transaction() as tx:
+            ledger.enqueue(30, tx=tx)
+            rota.current_job().ack(tx=tx)
+
+    @app.task(backoff=0)
+    def caller() -> str:
+        deposit()
+        if then == "raise":
+            raise ConnectionError
+        if then == "call again":
+            with suppress(Exception):
+                deposit()
+        return "the rest has run"
+
+    result = caller.enqueue()
+    app.drain(raises=False)
+
+    assert [job.payload for job in ledger.jobs()] == [30]
+    assert result.get(0) == "the rest has run" if then == "return" else result.record().state == "dead"
 
 
-def test_a_job_without_a_name_is_reported_by_its_queue(
-    shop: Any, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    shop.app.handler("imports")(lambda job: shop.serve())
-    shop.app.store.queue("imports").enqueue("row")
-    shop.app.drain()
+def test_a_called_ack_that_is_rolled_back_does_not_count(app: rota.App, jobs: Any) -> None:
+    @app.task
+    def deposit(commits: bool) -> None:
+        with suppress(LookupError), jobs.store.transaction() as tx:
+            rota.current_job().ack(tx=tx)
+            if not commits:
+                raise LookupError
 
-    assert logged_warnings(caplog) == [warning(tmp_path, "ack", "imports")]
+    result = app.task(lambda: [deposit(False), deposit(True)], name="caller", keep_done=60).enqueue()
+    app.drain()
+
+    assert result.record().state == "done"
+
+
+def test_called_acks_succeed_after_the_jobs_own(shop: Any, run_jobs: Any) -> None:
+    shop.app.task(lambda: shop.ack() or shop.serve_all(), name="caller").enqueue()
+    run_jobs()
+
+    assert shop.acks == [True] * 4
 
 
 @pytest.mark.long
-def test_a_child_process_warns(tmp_path: Path) -> None:
-    main = "if __name__ == '__main__':\n    serve_in_child.enqueue()\n    app.run(burst=True)"
-    process = run_script(tmp_path, SHOP + main)
+def test_a_second_called_ack_in_a_child_process(tmp_path: Path) -> None:
+    main = "if __name__ == '__main__':\n    job = serve_in_child.enqueue()\n    app.run(burst=True)\n"
+    process = run_script(tmp_path, SHOP + main + "    print(job.record().state)")
 
-    assert process.returncode == 0
-    assert process.stderr.count(warning(tmp_path, "ack", "serve_in_child")) == 1
+    assert process.stdout == "dead\n"
 
 
 @pytest.mark.parametrize("name", ["serve", "aserve"])
-def test_an_enqueued_task_is_not_warned(shop: Any, run_jobs: Any, name: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_enqueued_task_acks_its_job(shop: Any, run_jobs: Any, name: str) -> None:
     getattr(shop, name).enqueue()
     run_jobs()
 
-    assert (shop.acks, logged_warnings(caplog)) == ([True], [])
+    assert shop.acks == [True]
 
 
 @pytest.mark.parametrize("place", ["middleware before", "before", "after", "middleware after"])
-def test_a_jobs_own_ack_beside_a_call_is_not_warned(
-    shop: Any, run_jobs: Any, place: str, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_jobs_own_ack_beside_a_call_succeeds(shop: Any, run_jobs: Any, place: str) -> None:
     def reach(current: str) -> None:
         if current == place:
             shop.ack()
@@ -250,30 +255,28 @@ def test_a_jobs_own_ack_beside_a_call_is_not_warned(
     caller.enqueue()
     run_jobs()
 
-    assert (shop.acks, logged_warnings(caplog)) == ([True], [])
+    assert shop.acks == [True]
 
 
-def test_a_call_from_a_hook_is_not_warned(shop: Any, run_jobs: Any, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_call_from_a_hook_acks_nothing(shop: Any, run_jobs: Any) -> None:
     shop.app.on_success(lambda job, result: shop.serve())
     shop.app.task(get_pid).enqueue()
     run_jobs()
 
-    assert (shop.acks, logged_warnings(caplog)) == ([False], [])
+    assert shop.acks == [False]
 
 
-def test_a_call_outside_a_job_is_not_warned(shop: Any, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_call_outside_a_job_may_ack_repeatedly(shop: Any) -> None:
     shop.serve_all()
     asyncio.run(shop.aserve_all())
 
-    assert (shop.acks, logged_warnings(caplog)) == ([True] * 6, [])
+    assert shop.acks == [True] * 6
 
 
 @pytest.mark.parametrize("name", ["serve", "aserve"])
 @pytest.mark.parametrize("eager", [False, True], ids=["drain", "eager"])
 @pytest.mark.parametrize("in_job", [False, True], ids=["outside a job", "in a job"])
-def test_a_job_that_runs_during_a_call_is_not_warned(
-    shop: Any, name: str, eager: bool, in_job: bool, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_job_that_runs_during_a_call_acks_itself(shop: Any, name: str, eager: bool, in_job: bool) -> None:
     @shop.app.task
     def called() -> None:
         getattr(shop, name).enqueue()
@@ -289,12 +292,10 @@ def test_a_job_that_runs_during_a_call_is_not_warned(
         (caller.enqueue if in_job else caller)()
         shop.app.drain()
 
-    assert (shop.acks, logged_warnings(caplog)) == ([True], [])
+    assert shop.acks == [True]
 
 
-def test_async_middleware_is_not_warned_on_a_called_tasks_event_loop(
-    shop: Any, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_async_middleware_acks_on_a_called_tasks_event_loop(shop: Any) -> None:
     """Around a sync task, it runs in an asyncio task of its own, whose stack has none of the worker's frames."""
 
     @shop.app.around
@@ -309,7 +310,7 @@ def test_async_middleware_is_not_warned_on_a_called_tasks_event_loop(
     shop.app.task(get_pid).enqueue()
     called()
 
-    assert (shop.acks, logged_warnings(caplog)) == ([True], [])
+    assert shop.acks == [True]
 
 
 def test_an_ack_can_be_the_first_frame_of_a_greenlet(shop: Any) -> None:

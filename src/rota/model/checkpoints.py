@@ -13,6 +13,8 @@
 | `settled:NAME:N`   | `NO_VALUE`, signalled by the callback of that gather's batch number `N`          |
 | `gather:NAME`      | A `ChildOutcome` for each child                                                  |
 | `failed:KEY`       | The `StepError` or `ChildOutcome`s of `KEY`, once the workflow has acted on them |
+| `caught:N:KEY`     | The `StepError` of `KEY`, if the workflow caught it and then had to be retried   |
+| `cleared:N`        | `NO_VALUE`, once a redrive has made the `caught:N:` failures obsolete            |
 | `error:N:KEY`      | A `StepError` without frames. Only the timeline reads it.                        |
 | `cancel`           | `NO_VALUE`, once a cancellation has been requested                               |
 | `failed:cancel`    | The first `KEY` that raised `Cancelled`, once the workflow has acted on that     |
@@ -20,6 +22,7 @@
 | `handler:KEY`      | `NO_VALUE`, if `KEY` began while an error from outside the steps was handled     |
 | `cancelled:KEY`    | The `ChildOutcome`s of the gather `KEY`, once it has raised `Cancelled`          |
 | `shielded:KEY`     | `NO_VALUE`, which tells other processes that a wait is shielded                  |
+| `call-ack`         | `NO_VALUE`, once a task that the job called as a function has acked              |
 | `waiting`          | The checkpoint that the job last waited for. The engine writes this.             |
 
 A job that only waits for a time names a checkpoint that is never written: `interval:NAME` between the rounds of a loop,
@@ -45,6 +48,7 @@ STARTED = "workflow"
 CANCEL = "cancel"
 CANCEL_RAISED = f"failed:{CANCEL}"
 WORK = "work"
+CALL_ACK = "call-ack"
 UNTIL_PREFIX = "until:"
 WAKE_TASK = "rota.wake"
 """The name of the batch callback that wakes a parent."""

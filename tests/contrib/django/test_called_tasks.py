@@ -37,12 +37,19 @@ def serve_all():
 async def aserve_all():
     for _ in range(3):
         await aserve.acall()
+
+@task
+def swallow():
+    try:
+        raise rota.Fail("declined")
+    except Exception:
+        pass
 """
 
 
 @pytest.fixture
 def billing(site: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    """The tasks, under a new file name for each test, because Rota warns only once per call site."""
+    """The module of the tasks."""
     module = ModuleType("billing")
     monkeypatch.setitem(sys.modules, "billing", module)
     exec(compile(TASKS, tmp_path / "billing.py", "exec"), vars(module))
@@ -50,25 +57,28 @@ def billing(site: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> M
 
 
 @pytest.mark.parametrize("name", ["serve_all", "aserve_all"])
-def test_a_called_tasks_ack_is_warned_of(
-    site: Project, billing: Any, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    getattr(billing, name).enqueue()
+def test_a_second_called_ack_dead_letters_the_job(site: Project, billing: Any, name: str) -> None:
+    result = getattr(billing, name).enqueue()
     site.drain()
+    result.refresh()
 
-    assert billing.acks == [True, False, False]
-    assert caplog.text.count(f"finishes the whole 'billing.{name}' job") == 1
+    assert (billing.acks, result.status) == ([True], "FAILED")
 
 
 @pytest.mark.parametrize("name", ["serve", "aserve"])
-def test_an_enqueued_task_is_not_warned(
-    site: Project, billing: Any, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_enqueued_task_acks_its_job(site: Project, billing: Any, name: str) -> None:
     getattr(billing, name).enqueue()
     site.drain()
 
     assert billing.acks == [True]
-    assert "finishes the whole" not in caplog.text
+
+
+def test_a_swallowed_request_is_carried_out(site: Project, billing: Any) -> None:
+    result = billing.swallow.enqueue()
+    site.drain()
+    result.refresh()
+
+    assert result.status == "FAILED"
 
 
 def test_enqueues_commit_once_with_an_ack_in_an_atomic_block(site: Project, billing: Any) -> None:

@@ -63,7 +63,7 @@ def test_a_task_that_commits_its_session_fails_without_writing(shop: Any, is_in_
         shop.db().flush()
         shop.db().commit()
 
-    @shop.app.task
+    @shop.app.task(keep_done=10**9)
     def place_order() -> None:
         with suppress(Exception) if is_caught else nullcontext():
             rota.current_job().step("add", add_order) if is_in_step else add_order()
@@ -71,7 +71,9 @@ def test_a_task_that_commits_its_session_fails_without_writing(shop: Any, is_in_
     result = place_order.enqueue()
     run_to_the_end(shop.app, shop.jobs)
 
-    assert (read_statuses(shop.engine), result.record().state) == ([], "dead")
+    # A workflow may handle the failure of a step in any way.
+    state = "done" if is_in_step and is_caught else "dead"
+    assert (read_statuses(shop.engine), result.record().state) == ([], state)
     assert is_caught or "use flush()" in result.record().last_error
 
 

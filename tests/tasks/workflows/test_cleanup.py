@@ -11,7 +11,7 @@ import pytest
 import rota
 from rota import current_job
 from support.drain import drain
-from support.workers import MEMORY, logged
+from support.workers import MEMORY
 from support.workflows import refuse
 
 pytestmark = MEMORY
@@ -180,9 +180,7 @@ def test_a_request_during_a_run_ends_its_retry_delay_unless_the_cleanup_has_begu
 
 
 @pytest.mark.parametrize("failure", ["step", "child", None])
-def test_an_interrupted_failure_handler_is_logged_once(
-    app: rota.App, jobs: Any, failure: str | None, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_interrupted_failure_handler_may_be_followed_by_steps(app: rota.App, jobs: Any, failure: str | None) -> None:
     child = app.task(refuse)
 
     @app.task
@@ -204,8 +202,7 @@ def test_an_interrupted_failure_handler_is_logged_once(
     result.cancel()
     drain(app, jobs.clock)
 
-    steps = [record.step for record in logged(caplog, "failure_handler_cancelled")]
-    assert (steps, result.record()) == (["grace period"] if failure else [], None)
+    assert result.record() is None
 
 
 @pytest.mark.parametrize(("ending", "max_attempts"), [("release", 1), ("lost lease", 1), ("retry", 3)])

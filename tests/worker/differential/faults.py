@@ -6,7 +6,7 @@ import multiprocessing
 from typing import Any
 from unittest.mock import patch
 
-from rota.tasks import outcomes
+from rota.tasks import swallowed
 from rota.worker import decisions, handlers, policy
 from rota.worker.executors.child import ChildJob
 from rota.worker.microbatch import MicrobatchHandler
@@ -52,8 +52,8 @@ def sync_middleware_blocks_the_loop() -> None:
     patch.object(MicrobatchHandler, "__init__", initialize).start()
 
 
-def swallowed_retry_is_silent() -> None:
-    patch.object(outcomes, "_record_request").start()
+def named_retry_counts_as_swallowed() -> None:
+    patch.object(swallowed, "_was_swallowed", return_value=True).start()
 
 
 def group_is_judged_as_a_whole() -> None:
@@ -69,7 +69,7 @@ FAULTS = {
         hooks_miss_the_cause_of_a_retry,
         retry_runs_beside_a_thread,
         sync_middleware_blocks_the_loop,
-        swallowed_retry_is_silent,
+        named_retry_counts_as_swallowed,
         group_is_judged_as_a_whole,
     )
 }

@@ -129,7 +129,7 @@ class Program:
             uses_up_timeout = does["ending"] == "time out" and self.job.attempts == 1
             await self.call("spend", SLOW_LIMIT, round(1000 * TIMEOUT) if uses_up_timeout else 1)
         if does["catches_retry"]:
-            with suppress(Exception):
+            with suppress(rota.Retry):
                 raise rota.Retry
         if does["follow_up"]:
             follow_up = app.by_name("follow_up", queue="follow_ups")
@@ -230,8 +230,6 @@ class WorkerLog(logging.Handler):
     def emit(self, record: Any) -> None:
         if record.event in ("job_failed", "job_dead", "lease_lost", "error_after_settlement"):
             note("worker log", [record.event, (record.error or "").partition(":")[0]])
-        elif record.event == "retry_ignored":
-            note("retry ignored", True)
         elif record.event == "step_outlived_job":
             note("outlived steps", record.step)
 

@@ -60,7 +60,7 @@ def program_of(key: str, scenario: dict[str, Any]) -> Choice:
 
 def allow_differences(seen: Seen, reference: Seen, program: Choice, way: str) -> tuple[Seen, Seen]:
     """Remove the differences that the contract lists, and nothing else."""
-    ignored = {"hangs", "overlaps", "blocks the loop", "traceback starts in", "warned", "retry ignored", "precision"}
+    ignored = {"hangs", "overlaps", "blocks the loop", "traceback starts in", "warned", "precision"}
     seen, reference = ({**job, "errors": list(map(last_line, job["errors"]))} for job in (seen, reference))
     if program["ending"] == "time out":
         ignored.add("middleware")
@@ -131,25 +131,12 @@ def broken_rules(seen: Seen, setup: Choice, program: Choice, way: str) -> Iterat
     if program["spend"] == "with a wait" and program["ending"] == "time out" and not hangs_in_every_run(seen):
         yield "a wait in spend counted towards the timeout"
     (state, attempts, _), error = ENDINGS[program["ending"]], reported_error(program)
-    if (warnings := len(seen.get("retry ignored", []))) != expects_retry_ignored(program, way):
-        yield f"retry_ignored was logged {warnings} times"
     if not program["ack"] and not program["step"]:
         if (seen["state"], seen["attempts"]) != (state, attempts):
             yield f"the job is {seen['state']} after {seen['attempts']} attempts"
         reported = {name for _, name in seen.get("worker log", [])} - {"RemoteError"}
         if error is not None and reported - {error}:
             yield f"the log names {reported} instead of {error}"
-
-
-def expects_retry_ignored(program: Choice, way: str) -> bool:
-    """Return whether a program catches a retry, and then returns from a run that completes its job."""
-    if not program["catches_retry"] or program["step"] or "batch" in way:
-        return False
-    if program["ack"]:  # The first run is the only one. In Django, an unstorable result makes it raise.
-        return program["ending"] in ("return", "return None") or (
-            program["ending"] == "return unstorable" and "django" not in way
-        )
-    return ENDINGS[program["ending"]][0] == "done"
 
 
 def differences(
@@ -205,7 +192,7 @@ def test_every_pair_of_factors_agrees(tmp_path: Path, number: int) -> None:
         ("hooks_miss_the_cause_of_a_retry", {"ending": "Retry in except"}, "thread", "instead of ConnectionError"),
         ("retry_runs_beside_a_thread", {"ending": "time out"}, "thread", "two attempts ran at once"),
         ("sync_middleware_blocks_the_loop", {}, "batch", "ran on the event loop"),
-        ("swallowed_retry_is_silent", {"catches_retry": True}, "process", "retry_ignored was logged 0 times"),
+        ("named_retry_counts_as_swallowed", {"catches_retry": True}, "process", "the job is dead"),
         ("group_is_judged_as_a_whole", {"ending": "raise", "several_errors": True}, "async", "attempts is 2, but 1"),
     ],
 )

@@ -8,6 +8,7 @@ from typing import Any
 from rota.contrib.django.framework import Task
 from rota.model.rules import MAX_BACKOFF
 from rota.tasks import hints
+from rota.tasks.direct_calls import DirectCall
 from rota.tasks.options import TaskOptions
 from rota.utils import units
 
@@ -29,6 +30,16 @@ class RotaTask(Task):
         hints.check_options("@task", extra, _JOB_OPTIONS, _HINTS)
         object.__setattr__(self, "rota_options", (*rota_options, *extra.items()))
         super().__init__(**arguments)
+
+    def call(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Call the task's function now, as a part of the running job."""
+        with DirectCall():
+            return super().call(*args, **kwargs)
+
+    async def acall(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Async version of `call`."""
+        with DirectCall():
+            return await super().acall(*args, **kwargs)
 
 
 def options_of(task: Any, defaults: TaskOptions) -> TaskOptions:

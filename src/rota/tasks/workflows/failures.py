@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+
 from rota.errors import is_store_fault
 from rota.model.checkpoints import StepError
 from rota.tasks.outcomes import Fail
@@ -41,8 +43,38 @@ class Failures:
         return is_store_fault(error) and error not in self.step_errors
 
     def find(self, key: str) -> str | None:
-        """Return the failure that an earlier run has acted on."""
-        return self._progress.stored.get(f"failed:{key}")
+        """Return the failure that an earlier run has acted on, or has caught before a retry."""
+        stored = self._progress.stored
+        if key.startswith("step:") and key in stored:  # A worker that knew nothing of the caught failure has run it.
+            return stored.get(f"failed:{key}")
+        return stored.get(f"failed:{key}") or stored.get(self.caught_key(key))
+
+    def unsaved(self) -> dict[str, str]:
+        """Return the failures that the workflow has seen and no step or wait has followed, by checkpoint key."""
+        values = {key: self._progress.unsaved.get(f"failed:{key}") for key, _ in self.raised}
+        return {key: value for key, value in values.items() if value and not self._progress.stored.get(f"failed:{key}")}
+
+    def unsaved_step_failures(self) -> dict[str, str]:
+        """Return those that a retry would not know of. A gather finds out again how its children have ended."""
+        unsaved = self.unsaved().items()
+        return {key: value for key, value in unsaved if not key.startswith("gather:") and not self.find(key)}
+
+    def caught_key(self, key: str) -> str:
+        """Return the checkpoint that keeps a caught failure across retries, but not across a redrive.
+
+        Saving a checkpoint would reset the job's attempts, so these are only offered, which cannot overwrite one.
+        Clearing them therefore means moving on to the next number.
+        """
+        return f"caught:{self._redrives()}:{key}"
+
+    def clearing_key(self) -> str | None:
+        """Return the checkpoint that makes the caught failures obsolete, if there are any."""
+        prefix = self.caught_key("")
+        has_any = any(name.startswith(prefix) for name in self._progress.stored.copy())
+        return f"cleared:{self._redrives()}" if has_any else None
+
+    def _redrives(self) -> int:
+        return next(number for number in itertools.count() if f"cleared:{number}" not in self._progress.stored)
 
     def fail(self, key: str, value: str, failure: Fail) -> Fail:
         """Return a failure for the workflow to see. `value` is what later runs need to repeat it."""

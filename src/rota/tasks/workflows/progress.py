@@ -18,7 +18,7 @@ class Progress:
     Attributes:
         stored: The job's checkpoints by name, once `is_loaded`.
         unsaved: Checkpoints that the next step or wait must store before it starts, such as a failure that the
-            workflow has caught. If no step or wait follows, they are dropped, so a redrive can retry the failed step.
+            workflow has caught. If no step or wait follows, they are not saved, so a redrive can retry the step.
         has_saved: Whether this run has committed a checkpoint.
         received: The keys of the signals that `receive` has returned in this run.
     """
