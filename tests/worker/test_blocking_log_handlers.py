@@ -1,4 +1,4 @@
-"""Log handlers that wait for a mail or web server. Contract: K16, K18."""
+"""Log handlers that block, as on a full pipe or a silent mail server. Contract: K16, K14."""
 
 from __future__ import annotations
 
@@ -6,105 +6,90 @@ import logging
 import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
-from logging.handlers import HTTPHandler, QueueHandler, QueueListener
+from contextlib import ExitStack
 from pathlib import Path
-from queue import Queue
+from typing import Any
 
 import pytest
 
 import rota
-from rota.worker import watchdog
-from support.mail import BlockedMailHandler
+from rota.worker import announcer, watchdog
+from support.faults import Faults
 from support.scripts import write_files
-from support.wait import WAIT_TIMEOUT, until
-from support.workers import SQLITE, WorkerThread, logged
+from support.wait import FOREVER, WAIT_TIMEOUT, until
+from support.workers import MEMORY, SQLITE, WorkerThread, counts, is_empty
 
-Attach = Callable[[str, logging.Handler], None]
+
+class BlockedLog(logging.Handler):
+    """Blocks from the first line about a job until `resumed` is set."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.resumed = threading.Event()
+        self.events: list[str] = []
+
+    def emit(self, record: Any) -> None:
+        self.events.append(record.event)
+        if record.event.startswith("job_"):
+            self.resumed.wait()
 
 
 @pytest.fixture
-def app(caplog: pytest.LogCaptureFixture) -> Iterator[rota.App]:
-    """An app with one job, which will be dead-lettered."""
+def log(running: Any, caplog: pytest.LogCaptureFixture) -> Iterator[BlockedLog]:
     caplog.set_level(logging.INFO, "rota")
-    with closing(rota.App("memory://")) as app:
-        app.task(name="broken", max_attempts=1)(lambda: 1 / 0).enqueue()
-        yield app
+    logging.getLogger("rota.worker").addHandler(handler := BlockedLog())
+    yield handler
+    handler.resumed.set()
+    logging.getLogger("rota.worker").removeHandler(handler)
 
 
-@pytest.fixture
-def attach() -> Iterator[Attach]:
-    """A function that adds a handler to a logger until the test ends."""
-    with ExitStack() as stack:
-
-        def attach(name: str, handler: logging.Handler) -> None:
-            logging.getLogger(name).addHandler(handler)
-            stack.callback(logging.getLogger(name).removeHandler, handler)
-
-        yield attach
-
-
-@pytest.mark.parametrize("propagates", [True, False])
-@pytest.mark.parametrize("level", ["WARNING", "ERROR", "CRITICAL"])
-@pytest.mark.parametrize("logger", ["root", "rota", "rota.worker", "shop"])
-def test_handler_is_named_if_a_dead_job_reaches_it(
-    app: rota.App,
-    attach: Attach,
-    caplog: pytest.LogCaptureFixture,
-    monkeypatch: pytest.MonkeyPatch,
-    logger: str,
-    level: str,
-    propagates: bool,
+@MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
+@pytest.mark.parametrize(("limit", "size"), [(20, 0), (1_000, 500_000)], ids=["many jobs", "large jobs"])
+def test_outcomes_are_stored_and_claims_stop_until_the_log_resumes(
+    store: rota.Store, running: Any, log: BlockedLog, monkeypatch: pytest.MonkeyPatch, limit: int, size: int
 ) -> None:
-    handler, sent = HTTPHandler("localhost", "/"), []
-    handler.setLevel(level)
-    monkeypatch.setattr(handler, "emit", lambda record: sent.append(record.event))
-    attach(logger, handler)
-    if not propagates:
-        monkeypatch.setattr(logging.getLogger("rota"), "propagate", False)
-        attach("rota", caplog.handler)
+    monkeypatch.setattr(announcer, "MAX_BACKLOG", limit)
+    monkeypatch.setattr("rota.worker.policy.MAX_PREFETCH_JOBS", 2)
+    monkeypatch.setattr(watchdog, "SLOW_CALL_THRESHOLD", 0.2)
+    app, ran = rota.App(store), list[int]()
+    send = app.task(lambda text: ran.append(1), name="send")
+    app.enqueue_many([send.item("x" * size)] * 60)
 
-    app.run(burst=True, signals=False)
+    worker = running(app, concurrency=1, burst=True)
+    until(lambda: app.health().blocked_by == "a log handler")
+    until(lambda: counts(app) == {"acked": len(ran)} and not store.queue().stats().processing)
+    assert store.queue().stats().pending == 60 - len(ran) > 0
 
-    reports = [(record.handler, record.levelname) for record in logged(caplog, "blocking_log_handler")]
-    report = ("HTTPHandler", "INFO" if level == "WARNING" else "WARNING")
-    assert logged(caplog, "job_dead")
-    assert reports == ([report] if "job_dead" in sent else [])
-    assert "blocking_log_handler" not in sent
-
-
-def test_mail_handler_behind_a_queue_is_not_named(
-    app: rota.App, attach: Attach, caplog: pytest.LogCaptureFixture
-) -> None:
-    handler, mail = QueueHandler(Queue()), BlockedMailHandler()
-    listener = QueueListener(handler.queue, mail, respect_handler_level=True)
-    attach("root", handler)
-    listener.start()
-
-    app.run(burst=True, signals=False)
-    mail.unblock()
-    listener.stop()
-
-    assert [record.event for record in mail.records] == ["job_dead"]
-    assert not logged(caplog, "blocking_log_handler")
+    log.resumed.set()
+    worker.join()
+    assert log.events.count("job_succeeded") == len(ran) == 60
+    assert log.events[-1] == "worker_stopped"
 
 
-def test_blocked_worker_points_to_its_log_handler(
-    app: rota.App, attach: Attach, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    attach("root", mail := BlockedMailHandler())
-    worker = WorkerThread(app)
-    try:
-        until(lambda: mail.records)
-        monkeypatch.setattr(watchdog, "SLOW_CALL_THRESHOLD", 0.01)
-        until(lambda: logged(caplog, "store_unavailable"))
-    finally:
-        mail.unblock()
-        worker.stop()
+@MEMORY
+def test_outage_and_shutdown_do_not_wait_for_the_log(store: rota.Store, running: Any, log: BlockedLog) -> None:
+    faults, app, proceed = Faults(store), rota.App(store), threading.Event()
+    work = app.task(lambda is_slow: proceed.wait(FOREVER) if is_slow else None, name="work")
+    worker: WorkerThread = running(app)
+    work.enqueue(False)
+    until(lambda: "job_succeeded" in log.events)
 
-    assert [record.handler for record in logged(caplog, "blocking_log_handler")] == ["BlockedMailHandler"]
-    assert "slow log handler" in logged(caplog, "store_unavailable")[0].hint
+    faults.fail_times("settle", 2, rota.EngineUnavailable("down"))
+    work.enqueue(False)
+    until(lambda: is_empty(store.queue()))
+
+    work.enqueue(True)
+    until(lambda: app.health().queues[0].running)
+    app.stop(now=True)
+    until(lambda: store.queue().stats().pending == 1)
+
+    proceed.set()
+    log.resumed.set()
+    worker.join()
+    assert {"store_unavailable", "handler_abandoned"} <= {*log.events}
 
 
 SETTINGS = """
@@ -152,14 +137,6 @@ def start_django_worker(
 
 
 @SQLITE
-def test_djangos_default_logging_gets_no_warning(start_django_worker: Callable[..., subprocess.Popen[str]]) -> None:
-    _, log = start_django_worker("django rota_worker --burst").communicate(timeout=WAIT_TIMEOUT)
-
-    assert "job_dead" in log
-    assert "blocking_log_handler" not in log
-
-
-@SQLITE
 @pytest.mark.long
 @pytest.mark.parametrize("command", ["django rota_worker", "rota worker shop"])
 def test_command_exits_although_the_mail_server_never_answers(
@@ -173,5 +150,5 @@ def test_command_exits_although_the_mail_server_never_answers(
             worker.terminate()
             _, log = worker.communicate(timeout=WAIT_TIMEOUT)
 
-    assert "blocking_log_handler handler=AdminEmailHandler" in log
-    assert worker.returncode == 1
+    assert "job_dead" in log
+    assert worker.returncode == 0

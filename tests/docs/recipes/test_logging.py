@@ -41,4 +41,4 @@ def test_alert_recipe_acknowledges_other_jobs_while_the_mail_handler_blocks(
     alerts = sorted((record.args[0], record.exc_info[0]) for record in mail.records)
     assert alerts == [(job_id, LookupError) for job_id in dead]
     console = capsys.readouterr().err
-    assert (console.count("ERROR job_dead"), console.count("blocking_log_handler")) == (30, 0)
+    assert console.count("ERROR job_dead") == 30

@@ -6,6 +6,7 @@ import asyncio
 import socket
 import sys
 import threading
+import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
@@ -25,6 +26,7 @@ PROBE_TIMEOUT = 0.8
 SCRAPE_TIMEOUT = 2.0
 STATS_TTL = 1.0
 MAX_LOOP_BLOCK = 60.0
+MAX_BLOCKAGE = 60.0
 # Each connection takes a thread and one of the file descriptors that jobs need.
 MAX_CONNECTIONS = 16
 
@@ -66,8 +68,11 @@ class HealthServer:
         self._server.server_close()
 
     def _liveness(self) -> Response:
+        health = self._health()
+        if health.blocked_since is not None and (seconds := time.time() - health.blocked_since) > MAX_BLOCKAGE:
+            return Response(503, f"stuck: {health.blocked_by} has been hanging for {seconds:.0f} seconds\n")
         # While the worker starts, a resource may block the loop for as long as it needs.
-        if self._health().state == "working" and (seconds := self._ping_loop()) > MAX_LOOP_BLOCK:
+        if health.state == "working" and (seconds := self._ping_loop()) > MAX_LOOP_BLOCK:
             return Response(503, f"stuck: the event loop has been blocked for {seconds:.0f} seconds\n")
         return Response(200, "alive\n")
 
@@ -77,6 +82,8 @@ class HealthServer:
             return Response(503, f"not ready: {health.state}\n")
         if health.store_failing_since is not None or self._stats.get(PROBE_TIMEOUT) is None:
             return Response(503, "not ready: the store is unavailable\n")
+        if health.blocked_by is not None:
+            return Response(503, f"not ready: {health.blocked_by} is hanging\n")
         if conflicts := [queue.conflict for queue in health.queues if queue.conflict]:
             return Response(503, "".join(f"not ready: {conflict}\n" for conflict in conflicts))
         return Response(200, "ready\n")
