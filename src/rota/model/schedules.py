@@ -21,7 +21,7 @@ Overlap = Literal["allow", "skip"]
 FIRE_TIME_HEADER = "rota-fire-time"
 CLOCK_STEP = HOUR
 """How far the clock can go back without a fire time being repeated."""
-_MAX_JOBS_PER_COMMIT = 100
+MAX_JOBS_PER_COMMIT = 100
 
 
 class ScheduleSpec(NamedTuple):
@@ -66,6 +66,8 @@ class Change(NamedTuple):
 
     row: ScheduleRow | None
     jobs: tuple[NewJob, ...] = ()
+    is_partial: bool = False
+    """Whether the transition has to be repeated after this change, because it does not fit in one commit."""
 
 
 def make_spec(
@@ -113,20 +115,57 @@ def read_spec(row: ScheduleRow) -> ScheduleSpec:
         ) from error
 
 
-def put(now: int, old: ScheduleRow | None, name: str, queue: str, spec: ScheduleSpec, declared: bool) -> Change | None:
-    """Create a schedule or update its definition."""
+def put(
+    now: int,
+    old: ScheduleRow | None,
+    name: str,
+    queue: str,
+    spec: ScheduleSpec,
+    declared: bool,
+    random: Callable[[], float],
+    max_jobs: int = MAX_JOBS_PER_COMMIT,
+) -> Change | None:
+    """Create a schedule or update its definition, without dropping the runs that are due.
+
+    If the old expression owes more than `max_jobs` runs, the change is partial, and that expression stays for now.
+    """
     if old is None:
         next_at = spec.trigger(now)(now)
         return Change(ScheduleRow(name, 0, queue, spec.to_text(), declared, created_at=now, next_at=next_at))
     # Avoid `read_spec`, so that an unreadable definition can be overwritten.
     previous = json.loads(old.definition)
-    definition = spec._replace(pauses=previous.get("pauses", ())).to_text()
-    if (old.queue, old.definition, old.declared) == (queue, definition, declared):
+    spec = spec._replace(pauses=previous.get("pauses", ()))
+    row = old._replace(queue=queue, definition=spec.to_text(), declared=declared)
+    if row == old:
         return None
-    next_at = old.next_at
-    if (previous.get("when"), previous.get("tz")) != (spec.when, spec.tz):
-        next_at = spec.trigger(old.created_at)(max(now, old.last_fire_time or now))
-    return Change(old._replace(queue=queue, definition=definition, declared=declared, next_at=next_at))
+    if (previous.get("when"), previous.get("tz")) == (spec.when, spec.tz):
+        return Change(row)
+
+    outgoing = spec._replace(when=previous.get("when"), tz=previous.get("tz"))
+    until = now if old.paused_at is None else min(now, old.paused_at)
+    # The scheduler would catch up by the new expression, which invents runs. A single run can be left to it.
+    is_one_run = spec.missed == "latest" or spec.overlap == "skip" or old.paused_at is not None
+    owed, following = _find_owed(old, outgoing, until, 1 if is_one_run else max_jobs)
+    if not owed:
+        return Change(row._replace(next_at=spec.trigger(old.created_at)(max(now, old.last_fire_time or now))))
+    if is_one_run:
+        if spec.missed == "all":
+            spec = spec._replace(pauses=sorted([*map(tuple, spec.pauses), (owed[0], until)]))
+        return Change(row._replace(next_at=owed[0], definition=spec.to_text()))
+    row, jobs = row._replace(last_fire_time=owed[-1]), tuple(spec.job_at(time, random()) for time in owed)
+    if following <= now:
+        return Change(_reschedule(row, outgoing, following), jobs, is_partial=True)
+    return Change(_reschedule(row, spec, spec.trigger(old.created_at)(now)), jobs)
+
+
+def _find_owed(row: ScheduleRow, spec: ScheduleSpec, until: int, limit: int) -> tuple[list[int], int]:
+    """Return the fire times that are due, and the one after them. An expression that cannot be read owes none."""
+    try:
+        trigger = spec.trigger(row.created_at)
+        only_latest = spec.missed == "latest"
+        return cron.find_due(trigger, row.next_at, until, only_latest=only_latest, within=spec.within, limit=limit)
+    except (TypeError, ValueError):
+        return [], row.next_at
 
 
 def pause(now: int, old: ScheduleRow | None, reason: str | None) -> Change | None:
@@ -176,7 +215,7 @@ def advance(now: int, old: ScheduleRow, spec: ScheduleSpec, random: Callable[[],
         now,
         only_latest=spec.missed == "latest",
         within=spec.within,
-        limit=1 if spec.overlap == "skip" else _MAX_JOBS_PER_COMMIT,
+        limit=1 if spec.overlap == "skip" else MAX_JOBS_PER_COMMIT,
     )
     row = _reschedule(old, spec, next_at)._replace(last_fire_time=due[-1] if due else old.last_fire_time)
     return Change(row, tuple(spec.job_at(fire_time, random()) for fire_time in due))
