@@ -79,15 +79,20 @@ def test_bind_can_replace_the_codec() -> None:
     assert stored_text(app) == '{"to":"ada"}'
 
 
-def test_an_open_store_without_the_codec_is_reported(caplog: pytest.LogCaptureFixture) -> None:
-    rota.App(max_payload_bytes=100).bind(rota.open("memory://"))
-    check_settings_apply(
-        rota.App(codec=Scrambled()).bind(rota.open("memory://", codec=Scrambled(), max_payload_bytes=100))
-    )
-    assert not caplog.records
+def test_an_open_store_must_have_the_codec_if_it_is_durable(tmp_path: Path) -> None:
+    app, url = rota.App("memory://", codec=Scrambled()), f"sqlite:///{tmp_path}/jobs.db"
+    before = app.store
 
-    rota.App(codec=Scrambled()).bind(rota.open("memory://"))
-    assert caplog.messages == ["The app's codec does not apply to the open store memory://: pass it to rota.open()"]
+    with rota.open(url) as store:
+        with pytest.raises(TypeError, match=r"lacks the app's codec, Scrambled: pass it to rota\.open"):
+            app.bind(store)
+        assert app.store is before
+        app.bind(rota.open("memory://"))
+        with pytest.raises(TypeError, match="lacks the app's codec"):
+            app.bind(store)
+        rota.App(max_payload_bytes=100).bind(store)
+    with rota.open(url, codec=Scrambled(), max_payload_bytes=100) as store:
+        check_settings_apply(app.bind(store))
 
 
 @pytest.mark.parametrize(("url", "name"), [(POSTGRES, "schema"), (REDIS, "prefix"), (REDIS, "global_keyprefix")])

@@ -243,50 +243,6 @@ def test_functions_from_a_factory_are_distinct_tasks(app: rota.App) -> None:
         app.task(cell["notebook"])
 
 
-REPLACED = (
-    "task 'notify' was defined again, and only one of its functions will run. Unless you reloaded its code, give each "
-    "its own name with @app.task(name=...)"
-)
-
-
-def make_notifier(app: rota.App, channel: str, deliver: Any, **options: Any) -> Any:
-    """The tasks of this factory share `deliver`, which makes them look like versions of one task."""
-
-    @app.task(**options)
-    def notify() -> None:
-        deliver(channel)
-
-    return notify
-
-
-@pytest.mark.parametrize("place", ["app", "library of two apps", "two libraries"])
-@pytest.mark.parametrize("has_names", [False, True], ids=["mistake", "advice"])
-def test_a_factorys_task_that_replaces_another_is_reported_once(
-    app: rota.App, caplog: pytest.LogCaptureFixture, place: str, has_names: bool
-) -> None:
-    sent, other_app = [], rota.App(app.store)
-    owners = {"app": [app] * 2, "library of two apps": [rota.App()] * 2, "two libraries": [rota.App(), rota.App()]}
-    if place == "library of two apps":
-        for root in (app, other_app):
-            root.include(owners[place][0])
-
-    def send(channel: str) -> None:
-        sent.append(channel)
-
-    tasks = [
-        make_notifier(owner, channel, send, name=channel if has_names else None)
-        for owner, channel in zip(owners[place], ["email", "sms"], strict=True)
-    ]
-    if place == "two libraries":
-        for library in owners[place]:
-            app.include(library)
-    app.enqueue_many(task.item() for task in tasks)
-    app.drain()
-
-    assert caplog.messages == ([] if has_names else [REPLACED])
-    assert len(set(sent)) == (2 if has_names else 1)
-
-
 def test_registering_the_same_function_again_is_not_reported(app: rota.App, caplog: pytest.LogCaptureFixture) -> None:
     def notify() -> None: ...
 

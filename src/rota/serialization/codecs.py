@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 from rota.errors import PayloadError, PayloadTooLarge
 from rota.utils.exports import public
 from rota.utils.generics import T
-from rota.utils.validation import is_utf8
+from rota.utils.validation import describe_multiple_values, is_utf8
 
 MAX_PAYLOAD_BYTES = 1024 * 1024
 MAX_DEPTH = 200  # Deeper payloads could exceed the recursion limit when a worker decodes them.
@@ -172,6 +172,8 @@ def _find_problem(value: Any, depth: int) -> str | None:
     if depth == 0:
         return f": nested deeper than {MAX_DEPTH} levels, or contains itself"
     is_dict = isinstance(value, dict)
+    if is_dict and type(value) is not dict and (problem := describe_multiple_values(value)):
+        return f": {problem}"
     for key, item in value.items() if isinstance(value, dict) else enumerate(value):
         if is_dict and not (type(key) is str and is_utf8(key)):
             return f": key {key!r} must be a plain str without lone surrogates"

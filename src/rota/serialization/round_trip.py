@@ -12,10 +12,13 @@ from typing import Any
 import pydantic
 
 from rota.serialization.nested import SCALARS, Path, ValidationError, children, find_models
+from rota.utils.validation import describe_multiple_values
 
 
 def check_unchanged(sent: Any, received: Any, path: Path = ()) -> None:
     """Raise a ValidationError for the first part of a value that differs after a round trip."""
+    if type(sent) is not type(received) and (problem := describe_multiple_values(sent)):
+        raise ValidationError(path, problem)
     before, after = children(sent), children(received)
     if before is None or after is None:
         if not _is_equal(sent, received):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
@@ -13,6 +14,7 @@ from django.utils import timezone
 from rota.contrib.django.discovery import find_imported, find_task
 from rota.contrib.django.framework import InvalidTask, TaskError, TaskResult, TaskResultStatus, normalize_json
 from rota.utils.exports import public
+from rota.utils.validation import describe_multiple_values
 from rota.worker.errors import format_error
 
 # Holds the random part of a result ID, and marks a job as a django.tasks call.
@@ -115,9 +117,18 @@ def result_id(job_id: int, token: str) -> str:
 def to_json(value: Any) -> Any:
     """Normalize a value to plain JSON data, raising TypeError or ValueError as Django's own backends do."""
     try:
+        _check_no_values_are_lost(value)
         return json.loads(json.dumps(normalize_json(value), allow_nan=False))
     except RecursionError:
         raise ValueError("the value contains itself, or is nested too deeply") from None
+
+
+def _check_no_values_are_lost(value: Any) -> None:
+    if problem := describe_multiple_values(value):
+        raise TypeError(problem)
+    if isinstance(value, Mapping | list | tuple):
+        for child in value.values() if isinstance(value, Mapping) else value:
+            _check_no_values_are_lost(child)
 
 
 def encode_error(error: BaseException) -> str:
