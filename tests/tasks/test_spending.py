@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 import pytest
+from asgiref.sync import async_to_sync, sync_to_async
 
 import rota
 from rota.client import transfer
@@ -160,6 +161,41 @@ def test_a_call_under_asyncio_run_is_refused_only_in_the_loops_only_task(
         app.drain()
 
         assert result.record().state == state
+
+
+def test_a_call_in_a_thread_that_an_event_loop_has_borrowed_is_not_refused() -> None:
+    with rota.open("memory://", clock=ManualClock()) as store:
+        app = llm_app(store, RATE)
+
+        async def consume() -> None:
+            await sync_to_async(rota.current_job().spend)("tokens", ESTIMATE)
+
+        @app.task(keep_done=FOREVER)
+        def ask() -> None:
+            overdraw(DAY)
+            async_to_sync(consume)()
+
+        result = ask.enqueue()
+        app.drain()
+
+        assert (result.record().state, result.record().releases, days_of_debt(store)) == ("done", 0, 2)
+
+
+def test_a_job_is_refused_only_once() -> None:
+    with rota.open("memory://", clock=(clock := ManualClock())) as store:
+        app = llm_app(store, RATE)
+
+        @app.task(keep_done=100 * DAY)
+        def ask() -> None:
+            overdraw(DAY)  # Its neighbours spend first in every round.
+            rota.current_job().spend("tokens", 1)
+
+        result = ask.enqueue()
+        for _ in range(2):
+            app.drain()
+            clock.advance(2 * DAY)
+
+        assert (result.record().state, result.record().releases) == ("done", 1)
 
 
 def test_gathered_calls_list_the_loops_tasks_at_most_once() -> None:

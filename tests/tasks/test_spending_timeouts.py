@@ -132,7 +132,7 @@ def test_a_first_call_beyond_half_of_the_timeout_is_released_without_a_charge(ex
 
 @pytest.mark.long
 @SQLITE
-def test_the_guides_timeout_lets_an_urgent_job_finish_under_a_backlog(url: str) -> None:
+def test_an_urgent_job_with_a_short_timeout_finishes_under_a_backlog(url: str) -> None:
     """It spends after its neighbours in every round, and the backlog would outlast the test."""
     slots, estimate, rate = 8, 20_000, 100_000
     longest_wait = estimate * slots / rate
@@ -159,17 +159,11 @@ def test_the_guides_timeout_lets_an_urgent_job_finish_under_a_backlog(url: str) 
         finally:
             worker.stop()
 
-    def is_starved(result: rota.Result[Any]) -> bool:
-        until(lambda: result.record().releases >= 2 or result.record().state in ("done", "dead"))
-        return result.record().releases >= 2
-
     with rota.open(url) as store:
         store.set_limit("tokens", rate=f"{rate}/s burst 1000")
         store.queue().enqueue_many([rota.JobSpec({}, name="summarize")] * 2_000)
-        with deploy(timeout=longest_wait) as old:
-            # On a busy machine, a job can get ahead of its neighbours by chance.
-            urgent = next(filter(is_starved, (old.by_name("answer").enqueue() for _ in range(5))))
-        with deploy(timeout=3 * longest_wait):
+        with deploy(timeout=longest_wait) as release:
+            urgent = release.by_name("answer").enqueue()
             until(lambda: urgent.record().state == "done")
 
         assert paid.count(urgent.id) == 1
