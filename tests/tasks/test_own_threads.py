@@ -1,16 +1,26 @@
-"""A task's own threads have no current job, and are warned of that.
+"""A task's own threads have no current job: they cannot use its ID, and their actions get a warning.
 
 Rota warns once per call site and process, so each test runs in a new process.
 """
 
 from __future__ import annotations
 
+import asyncio
+import json
+import logging
+import pickle
 import re
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from support.workers import run_script
+import rota
+from support.wait import until
+from support.workers import WorkerThread, run_script
 
 SHOP = """
 import asyncio, logging, logging.config, threading
@@ -21,7 +31,9 @@ app = rota.App("sqlite:///jobs.db?durability=normal")
 app.queue("default", concurrency=1)
 
 def job_id():
-    return rota.current_job().id
+    job = rota.current_job()
+    job.progress(0.5)
+    return job.id or 0
 
 def in_own_thread(function, *args):
     with ThreadPoolExecutor(1) as pool:
@@ -44,9 +56,9 @@ async def async_task() -> list[int]:
 def process_task() -> list[int]:
     return sync_task()
 """
-JOB_ID_LINE = SHOP.splitlines().index("    return rota.current_job().id") + 1
+JOB_ID_LINE = SHOP.splitlines().index("    job = rota.current_job()") + 1
 WARNING = re.compile(
-    r"current_job\(\) at .*script\.py:(\d+) returned a placeholder with ID 0, because thread '\w[^']*' is not running "
+    r"current_job\(\) at .*script\.py:(\d+) returned a placeholder, because thread '\w[^']*' is not running "
     r"a job\. If the thread works for a task, call current_job\(\) in the task and pass the job to the thread\n"
 )
 TASKS = ["sync_task", "async_task", pytest.param("process_task", marks=pytest.mark.long)]
@@ -85,8 +97,8 @@ def test_a_thread_gets_id_0_and_one_warning(tmp_path: Path, task: str, setup: st
 def test_each_call_site_is_reported_once_for_all_jobs(tmp_path: Path) -> None:
     setup = """
 @app.task
-def elsewhere() -> int:
-    return in_own_thread(lambda: rota.current_job().id)
+def elsewhere() -> bool:
+    return in_own_thread(lambda: rota.current_job().ack())
 """
     _, lines = evaluate(tmp_path, setup, "[run(task) for task in (sync_task, elsewhere, async_task, elsewhere)]")
 
@@ -194,3 +206,86 @@ def refuse(record):
 logging.getLogger("rota.tasks").addFilter(refuse)
 """
     assert evaluate(tmp_path, setup, "run(sync_task), len(refused)") == ("[0, 0, 0] 1", [])
+
+
+def run_without_a_job(app: rota.App, place: str, function: Callable[[], Any]) -> rota.records.JobRecord:
+    """Call a function from a task, in a place that has no job of its own."""
+
+    def thread(item: int) -> None:
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(function).result()
+
+    async def executor(item: int) -> None:
+        await asyncio.get_running_loop().run_in_executor(None, function)
+
+    def batch(items: list[int]) -> None:
+        function()
+
+    if place == "batch":
+        task = app.microbatch(size=1, keep_done=60, backoff=0)(batch)
+    else:
+        task = app.task(keep_done=60, backoff=0)(thread if place == "thread" else executor)
+    result = task.enqueue(1)
+    app.drain(raises=False)
+    return result.record()
+
+
+PLACES = pytest.mark.parametrize("place", ["thread", "executor", "batch"])
+USES: dict[str, Callable[[Any], Any]] = {
+    "f-string": lambda value: f"shop-{value}",
+    "percent": lambda value: "shop-%d" % value,  # noqa: UP031
+    "tuple": lambda value: str((value, 42)),
+    "sum": lambda value: 1000 + value,
+    "hash": lambda value: {value: 1},
+    "str": str,
+    "int": int,
+    "pickle": pickle.dumps,
+    "json": json.dumps,
+}
+
+
+@PLACES
+@pytest.mark.parametrize("use", USES)
+def test_using_the_id_dead_letters_the_job(app: rota.App, place: str, use: str) -> None:
+    keys = []
+    job = run_without_a_job(app, place, lambda: keys.append(USES[use](rota.current_job().id)))
+
+    assert (job.state, keys) == ("dead", [])
+    assert ("UnknownJobId" if use == "json" else "read the ID in the task") in job.last_error
+
+
+def test_a_microbatch_cannot_swallow_that_error(app: rota.App) -> None:
+    def charge() -> None:
+        with suppress(Exception):
+            str(rota.current_job().id)
+
+    assert run_without_a_job(app, "batch", charge).state == "dead"
+
+
+@PLACES
+def test_the_id_can_be_tested_and_logged(app: rota.App, place: str, caplog: pytest.LogCaptureFixture) -> None:
+    def trace() -> None:
+        job = rota.current_job()
+        logging.getLogger("shop").warning("%s %d %s %s %s %r", job.id, job.id, not job.id, job.id == 0, job.id > 0, job)
+
+    assert run_without_a_job(app, place, trace).state == "done"
+    assert caplog.messages == ["0 0 True True False <CurrentJob 0 None, attempt 1>"]
+
+
+@pytest.mark.parametrize("module", ["flask.app", "django.core.handlers.base", "logging"])
+def test_a_web_request_or_a_log_filter_gets_a_real_zero(app: rota.App, module: str) -> None:
+    ids, library = [], {"__name__": module}
+    exec("def call(function): function()", library)
+    run_without_a_job(app, "thread", lambda: library["call"](lambda: ids.append(rota.current_job().id)))
+
+    assert json.dumps(ids) == "[0]"
+
+
+def test_a_thread_has_no_id_between_a_workers_jobs(app: rota.App) -> None:
+    app.task(lambda: None, name="idle")
+    worker = WorkerThread(app)
+    try:
+        with ThreadPoolExecutor(1) as pool:
+            until(lambda: not isinstance(pool.submit(rota.current_job).result().id, int))
+    finally:
+        worker.stop()

@@ -349,7 +349,7 @@ def test_calls_are_limited_and_see_resources_but_no_job(store: rota.Store, runni
     def observe(numbers: list[int]) -> list[int]:
         active.append(1)
         barrier.wait(WAIT_TIMEOUT)
-        seen.add((len(active) <= 2, model(), tenant.get(), rota.current_job().id))
+        seen.add((len(active) <= 2, model(), tenant.get(), rota.current_job().id or 0))
         active.pop()
         return numbers
 

@@ -230,7 +230,8 @@ def test_a_removed_step_is_not_logged_if_nothing_has_gone_wrong(app: rota.App, j
 
     @app.task
     def book() -> None:
-        current_job().step(next(names), int)
+        name = next(names)
+        current_job().step(name, len, name)
         current_job().sleep("wait", 1)
 
     book.enqueue()

@@ -1,8 +1,8 @@
-"""The warning for a step that ends after its task has returned. Contract: F1."""
+"""Steps and waits that their task does not wait for. Contract: F1, F9."""
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from time import monotonic
@@ -19,12 +19,13 @@ from support.workers import MEMORY, SQLITE, WorkerThread, logged
 from tasks.workflows import stray_app
 
 EVENT = "step_outlived_job"
+CALLS = {"astep": ("mail", asyncio.sleep, 0), "asleep": ("rest", 0), "agather": ("children", [])}
 
 
 @SQLITE
 @pytest.mark.parametrize(
     ("call", "earlier_step", "runs"),
-    [("step", False, False), ("step", True, True), ("failing step", True, True), ("sleep", False, False)],
+    [("step", False, True), ("step", True, True), ("failing step", True, True), ("sleep", False, False)],
 )
 @pytest.mark.parametrize(
     ("name", "way"),
@@ -36,10 +37,9 @@ EVENT = "step_outlived_job"
         pytest.param("leave_thread_in_process", "worker", marks=pytest.mark.long),
     ],
 )
-def test_each_stray_call_is_logged(
+def test_a_late_step_runs_and_a_late_wait_is_logged(
     url: str, tmp_path: Path, caplog: Any, name: str, way: str, call: str, earlier_step: bool, runs: bool
 ) -> None:
-    """The first call runs, raises or is dropped. That ends the run, but the second call must be logged too."""
     app, task = stray_app.app, getattr(stray_app, name)
     with rota.open(url) as store:
         app.bind(store)
@@ -58,28 +58,76 @@ def test_each_stray_call_is_logged(
             worker.stop()
 
         warnings = [(record.job_id, record.job_name, record.step) for record in logged(caplog, EVENT)]
-        assert warnings == [(result.id, task.name, "first"), (result.id, task.name, "second")]
+        assert warnings == ([] if runs else [(result.id, task.name, "first"), (result.id, task.name, "second")])
         assert (result.record().state, (tmp_path / "ran").exists()) == ("done", runs)
 
 
 @MEMORY
-def test_a_step_that_is_created_just_before_the_return_is_logged(app: rota.App, jobs: Any, caplog: Any) -> None:
+@pytest.mark.parametrize("is_scheduled", [False, True], ids=["no await", "create_task"])
+@pytest.mark.parametrize("method", CALLS)
+def test_a_call_that_has_not_started_dead_letters_its_job(
+    app: rota.App, jobs: Any, method: str, is_scheduled: bool
+) -> None:
     strays = []
 
     @app.task(keep_done=60)
     async def sign_up() -> None:
-        strays.append(asyncio.create_task(current_job().astep("mail", asyncio.sleep, 0)))
+        call = getattr(current_job(), method)(*CALLS[method])
+        await current_job().astep("awaited", asyncio.sleep, 0)
+        strays.append(asyncio.create_task(call) if is_scheduled else call)
 
     async def main() -> None:
-        await app.adrain()
+        await app.adrain(raises=False)
         await asyncio.gather(*strays, return_exceptions=True)
 
     result = sign_up.enqueue()
     asyncio.run(main())
 
-    (warning,) = logged(caplog, EVENT)
-    assert (warning.levelname, warning.step, result.record().state) == ("WARNING", "mail", "done")
-    assert "call it from the task" in warning.hint
+    assert result.record().state == "dead"
+    assert f"before its call of {method}() had started: await it" in result.record().last_error
+
+
+@MEMORY
+def test_a_step_that_is_running_when_middleware_ends_dead_letters_its_job(app: rota.App, jobs: Any) -> None:
+    step = SlowStep(is_late=False)
+
+    @app.around
+    def audit() -> Iterator[None]:
+        yield
+        threading.Thread(target=step.run, args=[current_job()]).start()
+        assert step.is_blocked.wait(WAIT_TIMEOUT)
+
+    result = app.task(lambda: None, name="sign_up", keep_done=60).enqueue()
+    app.drain(raises=False)
+    step.go.set()
+
+    assert step.is_finished.wait(WAIT_TIMEOUT)
+    assert result.record().state == "dead"
+
+
+@MEMORY
+@pytest.mark.parametrize("has_hook", [False, True])
+def test_a_leftover_helper_can_only_take_plain_steps(app: rota.App, jobs: Any, has_hook: bool) -> None:
+    handles, values = [], iter(["stored", "called"])
+
+    @app.task(keep_done=60)
+    def sign_up() -> None:
+        handles.append(current_job())
+        if len(handles) == 1:
+            current_job().step("first", lambda: next(values))
+            raise rota.Snooze(0)
+
+    if has_hook:
+        sign_up.on_success(lambda job, result: None)
+    sign_up.enqueue()
+    app.drain()
+    job = handles[-1]
+
+    assert [job.step(name, lambda: next(values)) for name in ("first", "second")] == ["stored", "called"]
+    with pytest.raises(RuntimeError, match="already succeeded"):
+        job.sleep("rest", 0)
+    with pytest.raises(RuntimeError, match="already succeeded"):
+        job.step("credit", rota.atomic(jobs.store.transaction)(lambda tx: None))
 
 
 @MEMORY

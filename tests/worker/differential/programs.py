@@ -137,7 +137,7 @@ class Program:
         if does["own_thread"]:
             # Rota warns once per call site, so each job gets its own, in a file that is named after its key.
             with ThreadPoolExecutor(1) as pool:
-                pool.submit(exec, compile("rota.current_job()", self.key, "exec"), {"rota": rota}).result()
+                pool.submit(exec, compile("rota.current_job().emit(1)", self.key, "exec"), {"rota": rota}).result()
 
     async def end(self) -> Any:
         if self.does["ending"] != "time out":
