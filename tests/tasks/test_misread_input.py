@@ -37,7 +37,7 @@ def test_declarations_of_a_queue_add_up_and_override_a_library(app: rota.App) ->
     app.run(burst=True, signals=False)
 
     options = app.store.queue("mail").options()
-    assert (options["rate"], options["max_running"]) == (rota.Rate(10), 5)
+    assert (options["rate"], options["max_running"]) == ("10/s", 5)
 
 
 @pytest.mark.parametrize("text", ["false", "0", b"no"])
