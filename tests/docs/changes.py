@@ -232,7 +232,10 @@ def defaults() -> Iterator[Change]:
             passed = (release(kind, f"vat: int = {vat}", f"vat={vat}") for vat in (19, 21))
             omitted = (release(kind, f"vat: int = {vat}", "") for vat in (19, 21))
             yield Change(row, f"{name}, {kind}, passed", *passed, *kept)
-            yield Change(row, f"{name}, {kind}, omitted", *omitted, *(kept if kind in STORE_DEFAULTS else kept[::-1]))
+            outcomes = kept if kind in STORE_DEFAULTS else kept[::-1]
+            if kind == MODEL and release is stores_everywhere:  # The step and the signal have recorded the default.
+                outcomes = tuple([{"vat": vat} for vat in (new, old, new, old)] for old, new in ((19, 21), (21, 19)))
+            yield Change(row, f"{name}, {kind}, omitted", *omitted, *outcomes)
         factories = (f"vat: int = pydantic.Field(default_factory=lambda: {vat})" for vat in (19, 21))
         yield Change(row, f"{name}, factory", *(release(MODEL, field, "") for field in factories), *kept)
     scheduled = """
@@ -265,7 +268,9 @@ def types() -> Iterator[Change]:
         task = f"""
             @app.task
             def task(value: {annotation}): note(type(value).__name__)
-            def start(): task.enqueue({sent})
+            def start():
+                try: task.enqueue({sent})
+                except TypeError: note("refused")
         """
         return source(classes, task)
 
@@ -293,7 +298,7 @@ def types() -> Iterator[Change]:
         ("enums with distinct values", enums.format(2), "Payment.CARD", "Payment"),
     ):
         old, new = union(classes, "Payment", sent), union(classes, "Refund | Payment", sent)
-        yield Change(row, case, old, new, [arrived], ["Payment"])
+        yield Change(row, case, old, new, [arrived], ["Payment" if arrived == "Payment" else "refused"])
 
 
 def enums() -> Iterator[Change]:
@@ -652,9 +657,10 @@ def gathers() -> Iterator[Change]:
     yield Change(row, "under a new version", old, ready, done, done)
     yield Change(row, "pass that version", ready, using, done, done)
     yield Change(row, "a new field, with IDs", release(before, by_id), release(after, by_id), done, done)
-    yield Change(row, "a new field", old, release(after, by_value), [DEAD], [DEAD])
+    yield Change(row, "a new field", old, release(after, by_value), done, [DEAD])
+    yield Change(row, "a removed field", release(after, by_value), old, [DEAD], done)
     yield Change(row, "IDs at once", old, release(before, by_id), [DEAD], [DEAD])
-    yield Change(row, "a new version, but the same class", ready, release(after, by_version, 2), [DEAD], done)
+    yield Change(row, "a new version, but the same class", ready, release(after, by_version, 2), done, done)
     first, second = (release(before, f"by_id.item({sku})").replace(" for sku in (1, 2)", "") for sku in (1, 2))
     yield Change(row, "a single item", first, second, [[1]], [[2]])
 

@@ -165,16 +165,16 @@ def test_the_error_for_a_moved_job_leads_to_it(site: Site, keep_done: int) -> No
 
 
 def test_the_error_for_changed_items_leads_to_a_recovery(site: Site) -> None:
-    change = find_change("Change the items of a `gather`", "a new field")
+    change = find_change("Change the items of a `gather`", "a removed field")
     older = site.deploy(change.old).start()
     new = site.deploy(change.new)
     newer = new.start()
     new.resume(older)
     new.app.drain(raises=False)
     error = site.store.get_job(older).last_error
-    assert re.search("new field of a dataclass.* restore the old items for the jobs that gathered before", error)
+    assert re.search("removing a dataclass field.* restore the old items for the jobs that gathered before", error)
 
-    old_item = "rota.JobSpec({'line': {'sku': sku}}, name='by_value')"
+    old_item = "rota.JobSpec({'line': {'sku': sku, 'gift': False}}, name='by_value')"
     new_item = "by_value.item(Value(sku))"
     fixed = site.deploy(change.new.replace(new_item, f"({old_item} if job.id < {newer} else {new_item})"))
     site.store.queue().redrive([older])

@@ -70,6 +70,23 @@ def find_models(value: Any, path: Path = ()) -> Iterator[tuple[str, pydantic.Bas
             yield from find_models(child, (*path, key))
 
 
+def find_objects(value: Any, data: Any, path: Path = ()) -> Iterator[tuple[Path, Any, dict[str, Any]]]:
+    """Yield every model and dataclass in a value, with its path and the object in `data` that it was read from."""
+    if isinstance(value, pydantic.RootModel):
+        yield from find_objects(value.root, data, (*path, "root"))
+        return
+    if not isinstance(data, dict | list) or (members := children(value)) is None:
+        return
+    stored: Mapping[Any, Any] = data if isinstance(data, dict) else dict(enumerate(data))
+    if isinstance(value, dict):
+        if any(type(key) is not str for key in value):  # JSON has turned them into text, but kept their order.
+            stored = dict(zip(value, stored.values(), strict=False))
+    elif isinstance(data, dict):
+        yield path, value, data
+    for key, child in members.items():
+        yield from find_objects(child, stored.get(key), (*path, key))
+
+
 def is_table(model: type) -> bool:
     """Return whether a pydantic model is a SQLModel class with `table=True`.
 

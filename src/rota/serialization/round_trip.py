@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import pathlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, time
 from decimal import Decimal
 from typing import Any
@@ -12,13 +12,18 @@ from typing import Any
 import pydantic
 
 from rota.serialization.nested import SCALARS, Path, ValidationError, children, find_models
+from rota.serialization.unions import Unions
 from rota.utils.validation import describe_multiple_values
 
 
-def check_unchanged(sent: Any, received: Any, path: Path = ()) -> None:
+def check_unchanged(sent: Any, received: Any, unions: Unions, path: Path = ()) -> None:
     """Raise a ValidationError for the first part of a value that differs after a round trip."""
-    if type(sent) is not type(received) and (problem := describe_multiple_values(sent)):
+    if type(sent) is not type(received) and (
+        problem := describe_multiple_values(sent) or unions.describe_confusion(sent, received)
+    ):
         raise ValidationError(path, problem)
+    if isinstance(sent, dict | set | frozenset) and isinstance(received, dict | set | frozenset) and unions:
+        _check_keys(sent, received, unions, path)
     before, after = children(sent), children(received)
     if before is None or after is None:
         if not _is_equal(sent, received):
@@ -28,9 +33,18 @@ def check_unchanged(sent: Any, received: Any, path: Path = ()) -> None:
         raise ValidationError(path, _describe_change(sent, received))
     for key, child in before.items():
         if type(child) not in SCALARS or child != after[key]:
-            check_unchanged(child, after[key], (*path, key))
+            check_unchanged(child, after[key], unions, (*path, key))
     if isinstance(sent, pydantic.BaseModel) and (names := sent.model_fields_set ^ received.model_fields_set):
         raise ValidationError((*path, min(names)), "the model's serializer loses whether this field is set: set it")
+
+
+def _check_keys(sent: Iterable[Any], received: Iterable[Any], unions: Unions, path: Path) -> None:
+    """Check the keys of a dict or the elements of a set, where the members of two `IntEnum`s count as equal."""
+    if keys := [key for key in sent if type(key) not in SCALARS]:
+        arrived = {key: key for key in received}
+        for key in keys:
+            if problem := unions.describe_confusion(key, arrived.get(key, key)):
+                raise ValidationError(path, problem)
 
 
 def has_all_members(sent: Any, received: Any) -> bool:

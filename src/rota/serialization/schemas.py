@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NewType, get_origin
 
 import pydantic
@@ -18,6 +18,7 @@ _CONFIG = pydantic.ConfigDict(strict=True, extra="forbid", ser_json_bytes="base6
 CORE_CONFIG = CoreConfig(strict=True, extra_fields_behavior="forbid", ser_json_bytes="base64", val_json_bytes="base64")
 # The members of a pydantic schema that hold user data or describe output, rather than nested types.
 _OPAQUE_MEMBERS = frozenset({"default", "expected", "members", "metadata", "return_schema", "keys_schema"})
+_NOT_WALKED = (_OPAQUE_MEMBERS - {"keys_schema"}) | {"serialization", "function", "computed_fields", "config"}
 # Named in text, because freezegun replaces these classes in every module.
 _DATE_TYPES = {
     "datetime.date": "date",
@@ -81,8 +82,8 @@ def _build_schema(annotation: Any) -> Any:
         return _rewrite(build(_CONFIG | {"arbitrary_types_allowed": True}), recognize_dates)
 
 
-def _check_no_tables(schema: Any) -> None:
-    """Raise a TypeError if a pydantic schema contains a table model.
+def walk(schema: Any, definitions: Mapping[str, Any] | None = None) -> Iterator[dict[str, Any]]:
+    """Yield the nodes of a pydantic schema, and of the `definitions` that they refer to.
 
     Models that contain the same model share its schema, so the number of paths to a node can grow exponentially with
     its depth. Each node is therefore visited only once.
@@ -94,10 +95,25 @@ def _check_no_tables(schema: Any) -> None:
             pending += node
         elif isinstance(node, dict) and id(node) not in visited:
             visited.add(id(node))
-            if node.get("type") == "model" and "cls" in node and is_table(node["cls"]):
-                raise TypeError(TABLE_PROBLEM.format(node["cls"].__name__))
-            opaque = _OPAQUE_MEMBERS if isinstance(node.get("type"), str) else ()
-            pending += [child for name, child in node.items() if name not in opaque]
+            if not isinstance(node.get("type"), str):  # Fields or choices, by name.
+                pending += node.values()
+                continue
+            yield node
+            pending += [child for name, child in node.items() if name not in _NOT_WALKED]
+            if definitions and "schema_ref" in node:
+                pending.append(definitions[node["schema_ref"]])
+
+
+def choices(union: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the schemas of a union's members, without their tags or labels."""
+    members = union["choices"].values() if isinstance(union["choices"], dict) else union["choices"]
+    return [member[0] if isinstance(member, tuple) else member for member in members]
+
+
+def _check_no_tables(schema: Any) -> None:
+    for node in walk(schema):
+        if node["type"] == "model" and "cls" in node and is_table(node["cls"]):
+            raise TypeError(TABLE_PROBLEM.format(node["cls"].__name__))
 
 
 def _rewrite(node: Any, replace: Callable[[dict[str, Any]], Any]) -> Any:
