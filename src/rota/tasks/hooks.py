@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Literal
 
 from rota.model.job_spec import JobSpec
+from rota.utils.threads import call_elsewhere
 
 Hook = Callable[..., Any]
 HookName = Literal["on_enqueue", "on_success", "on_retry", "on_dead"]
@@ -62,8 +63,6 @@ def _with_own_headers(spec: JobSpec[Any]) -> JobSpec[Any]:
 def _run_to_completion(awaitable: Awaitable[Any]) -> None:
     """Await from sync code. This takes a helper thread, because the calling thread may be running an event loop."""
     import asyncio
-    from concurrent.futures import ThreadPoolExecutor
 
-    with ThreadPoolExecutor(1, thread_name_prefix="rota-hook") as pool:
-        context = contextvars.copy_context()
-        pool.submit(lambda: context.run(asyncio.run, asyncio.wait_for(awaitable, None))).result()
+    context = contextvars.copy_context()
+    call_elsewhere("rota-hook", lambda: context.run(asyncio.run, asyncio.wait_for(awaitable, None))).result()

@@ -102,6 +102,19 @@ class JobCall:
 
 
 @dataclass
+class StopWorker:
+    """From the child: a task has called `app.stop()` or `app.finish()`."""
+
+    now: bool
+    finish: bool
+
+
+@dataclass
+class Closed:
+    """From the child: its resources are closed, and it will exit once its tasks' threads have ended."""
+
+
+@dataclass
 class Finished:
     """From the child: the task returned or raised."""
 
@@ -116,4 +129,4 @@ class Finished:
     """The last log lines, which the worker stores with the outcome."""
 
 
-ChildMessage = Loaded | Ready | Refused | Log | JobCall | Finished
+ChildMessage = Loaded | Ready | Refused | Log | JobCall | StopWorker | Closed | Finished
