@@ -55,7 +55,7 @@ _HEADERS = {
     PYDANTIC_DATACLASS: "@pydantic.dataclasses.dataclass\nclass Value:",
 }
 KINDS = [PARAMETERS, *_HEADERS]
-# These ignore the fields that they do not know, and these store a field that was left at its default.
+# These ignore an unknown field that has its default, and these store a field that was left at its default.
 LENIENT, STORE_DEFAULTS = {MODEL, PYDANTIC_DATACLASS}, {DATACLASS, NAMED_TUPLE, PYDANTIC_DATACLASS}
 
 
@@ -131,9 +131,9 @@ def added_fields() -> Iterator[Change]:
         ignored = WAITS if kind in STORE_DEFAULTS - LENIENT else {"order": 7}
         yield Change(row, f"{kind}, first release", old, ready, [default], [ignored])
         yield Change(row, f"{kind}, later release", ready, using, [default], [{"order": 7, "cents": 500}])
-        yield Change(row, f"{kind}, at once", old, using, [default], [{"order": 7} if kind in LENIENT else WAITS])
+        yield Change(row, f"{kind}, at once", old, using, [default], [WAITS])
         yield Change(row, f"{kind}, no default", old, takes(kind, "order: int; cents: int", "order=7, cents=500"),
-                     [WAITS], [{"order": 7} if kind in LENIENT else WAITS])  # fmt: skip
+                     [WAITS], [WAITS])  # fmt: skip
 
     imports = "from typing_extensions import TypedDict"  # Models need this one before Python 3.12.
     nested = """
@@ -161,7 +161,7 @@ def removed_fields() -> Iterator[Change]:
         yield Change(row, f"{kind}, give it a default", required, optional, [both], [both])
         yield Change(row, f"{kind}, stop passing it", optional, unused, [both], [default])
         yield Change(row, f"{kind}, delete it", unused, deleted, [{"order": 7}], [default])
-        yield Change(row, f"{kind}, at once", required, deleted, [{"order": 7} if kind == MODEL else WAITS], [WAITS])
+        yield Change(row, f"{kind}, at once", required, deleted, [WAITS], [WAITS])
 
 
 def renamed_fields() -> Iterator[Change]:
@@ -174,8 +174,7 @@ def renamed_fields() -> Iterator[Change]:
             deleted = takes(kind, "amount: int = 0", "amount=500")
             yield Change(row, f"{kind}, delete the old one", new, deleted, [{"amount": 500}], [unset | {"amount": 500}])
         old, new = takes(kind, "cents: int = 0", "cents=500"), takes(kind, "amount: int = 0", "amount=500")
-        outcomes = ([{"amount": 0}], [{"cents": 0}]) if kind == MODEL else ([WAITS], [WAITS])
-        yield Change(row, f"{kind}, at once", old, new, *outcomes)
+        yield Change(row, f"{kind}, at once", old, new, [WAITS], [WAITS])
 
 
 def dataclass_fields() -> Iterator[Change]:

@@ -25,4 +25,4 @@ def example(tmp_path: Path) -> Iterator[Callable[[str], Example]]:
         copy.close()
         # Pytest shows this if the test fails.
         print(copy.outputs())
-    assert not any(re.search("was defined again|handler_shares_queue", copy.outputs()) for copy in copies)
+    assert not any(re.search("was defined again", copy.outputs()) for copy in copies)

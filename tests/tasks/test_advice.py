@@ -116,42 +116,6 @@ def test_changing_a_busy_queue_strands_no_job(store: rota.Store, before: Any, af
     assert sorted(posted) == [1, 2]
 
 
-@pytest.mark.parametrize("kind", ["handler", "outbox"])
-@pytest.mark.parametrize("follows_advice", [False, True])
-def test_moving_tasks_out_of_a_handlers_queue_saves_a_new_tasks_jobs(
-    store: rota.Store, clock: ManualClock, caplog: pytest.LogCaptureFixture, kind: str, follows_advice: bool
-) -> None:
-    """After each deployment, a worker of the previous release is the first to see the jobs. Contract: K10."""
-    ran, handled = list[str](), list[Any]()
-
-    def deploy(queue: str, tasks: list[str], declared: tuple[str, ...] = ()) -> rota.App:
-        app = rota.App(store)
-        getattr(app, kind)("inbox")(handled.append)
-        for name in declared:
-            app.queue(name)
-        for name in tasks:
-            task = app.task(name=name, queue=queue)(lambda name: ran.append(name))
-            task.enqueue(name)
-            task.using(delay=DAY).enqueue(name)
-        store.queue("inbox").enqueue("raw")
-        return app
-
-    releases = [deploy("inbox", ["receipt"])]
-    releases[0].run(burst=True)
-    assert "move the tasks to another queue" in logged(caplog, "handler_shares_queue")[0].getMessage()
-    queue = "billing" if follows_advice else "inbox"
-    for release in ("inbox", ["receipt"]), (queue, ["receipt"]), (queue, ["receipt", "invoice"]):
-        releases.append(deploy(*release, declared=("inbox", queue)))
-        releases[-2].run(burst=True)
-    caplog.clear()
-    clock.advance(DAY)
-    releases[-1].run(burst=True)
-
-    swallowed = 0 if follows_advice else 1
-    assert (ran.count("receipt"), ran.count("invoice"), len(handled)) == (8, 2 - swallowed, 4 + swallowed)
-    assert bool(logged(caplog, "handler_shares_queue")) != follows_advice
-
-
 def test_resending_raw_jobs_to_their_own_queue_strands_no_job(
     store: rota.Store, clock: ManualClock, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -173,7 +137,6 @@ def test_resending_raw_jobs_to_their_own_queue_strands_no_job(
 
     assert sorted(ran) == ["reading", "receipt"]
     assert not store.queue().jobs("pending")
-    assert not logged(caplog, "handler_shares_queue")
 
 
 @pytest.mark.long

@@ -13,11 +13,12 @@ import dataclasses
 import functools
 import json
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Any
 
 import pydantic
+from pydantic.fields import FieldInfo
 from pydantic_core import to_jsonable_python
 
 from rota.serialization.codecs import JSON
@@ -42,16 +43,46 @@ def record(value: Any) -> dict[str, dict[str, Any]]:
     return {path: copy.deepcopy(recorded) for path, recorded in by_class.values() if recorded}
 
 
-def by_class(value: Any, recorded: Mapping[str, Any]) -> dict[Model, dict[str, Any]]:
-    """Match the output of `record` with the classes of a value that has been read back."""
-    defaults: dict[Model, dict[str, Any]] = {}
-    for path, model in find_models(value) if recorded else ():
-        if path in recorded:
-            defaults[type(model)] = recorded[path] | defaults.get(type(model), {})
+def record_dataclasses(value: Any, data: Any, classes: Collection[type]) -> dict[str, dict[str, Any]]:
+    """Like `record`, for the fields of these dataclasses that have their default.
+
+    A dataclass does not know which fields were set, so it stores them all. The record tells a release that lacks such a
+    field that it can drop the value, like one that a model has left out.
+    """
+    by_class: dict[type, tuple[str, dict[str, Any]]] = {}
+    for path, owner, members in find_objects(value, data) if classes else ():
+        if type(owner) in classes:
+            _, recorded = by_class.setdefault(type(owner), (format_path(path), {}))
+            for name, field in fields_of(owner).items():
+                if name in members and name not in recorded and is_default(field, getattr(owner, name)):
+                    recorded[name] = members[name]
+    return {path: recorded for path, recorded in by_class.values() if recorded}
+
+
+def fields_of(owner: Any) -> Mapping[str, Any]:
+    """Return the fields of a model or dataclass, each with a `default` and a `default_factory`."""
+    fields: Mapping[str, Any] | None = getattr(type(owner), "__pydantic_fields__", None)
+    if fields is not None:
+        return fields
+    declared = dataclasses.fields(owner) if dataclasses.is_dataclass(owner) else ()
+    return {field.name: field.default if isinstance(field.default, FieldInfo) else field for field in declared}
+
+
+def is_default(field: Any, value: Any) -> bool:
+    """Return whether a value is its field's constant or empty default."""
+    return not value if field.default_factory in EMPTY_FACTORIES else (value == field.default) is True
+
+
+def by_class(value: Any, data: Any, recorded: Mapping[str, Any]) -> dict[Any, dict[str, Any]]:
+    """Match recorded defaults with the classes of a value that has been read from `data`."""
+    defaults: dict[Any, dict[str, Any]] = {}
+    for path, owner, _ in find_objects(value, data) if recorded else ():
+        if found := recorded.get(format_path(path)):
+            defaults[type(owner)] = found | defaults.get(type(owner), {})
     return defaults
 
 
-def restore(value: Any, data: Any, defaults: Mapping[Model, Mapping[str, Any]], validate: Callable[[Any], Any]) -> Any:
+def restore(value: Any, data: Any, defaults: Mapping[Any, Mapping[str, Any]], validate: Callable[[Any], Any]) -> Any:
     """Return a value with the recorded defaults in place of those that have changed. `data` is its JSON.
 
     The old default is put into the JSON, which is then validated again. Assigning it to the model would leave behind
@@ -60,7 +91,7 @@ def restore(value: Any, data: Any, defaults: Mapping[Model, Mapping[str, Any]], 
     """
     restored: list[tuple[str, str]] = []
     for cls, recorded in defaults.items():
-        for name, stored in recorded.items():
+        for name, stored in recorded.items() if issubclass(cls, pydantic.BaseModel) else ():
             if name not in cls.model_fields or _storable_defaults(cls).get(name, ...) == stored:
                 continue
             with suppress(Exception):  # The user's validators may raise anything.

@@ -27,7 +27,7 @@ class UnknownMembers(NamedTuple):
 
     path: Path
     cls: Any
-    names: list[str]
+    members: dict[str, Any]
     missing: list[str]
     """The fields without a stored value, which may be the new names of those members."""
 
@@ -68,6 +68,7 @@ class MemberFinder:
 
     Attributes:
         is_needed: Whether any class in the type would drop a member.
+        dataclasses: The dataclasses that would.
     """
 
     def __init__(self, schema: _Node) -> None:
@@ -76,7 +77,9 @@ class MemberFinder:
         self._definitions: dict[str, _Node] = {node["ref"]: node for node in nodes if node.get("ref")}
         self._custom = {id(node) for node in nodes if _has_own_format(node)}
         self._shapes = {id(node): _shape(node) for node in nodes if node["type"] in _OBJECTS}
-        self.is_needed = any(node["type"] in _OBJECTS and _drops_members(node) for node in nodes)
+        lenient = [node for node in nodes if node["type"] in _OBJECTS and _drops_members(node)]
+        self.is_needed = bool(lenient)
+        self.dataclasses = {node["cls"] for node in lenient if node["type"] == "dataclass"}
 
     def find(self, data: Any) -> list[UnknownMembers]:
         """Return the unknown members in JSON data that has passed validation."""
@@ -118,7 +121,7 @@ class MemberFinder:
                 outcomes.append(found)
         if not outcomes:
             raise _NoMatch
-        return min(outcomes, key=lambda found: sum(len(unknown.names) for unknown in found))
+        return min(outcomes, key=lambda found: sum(len(unknown.members) for unknown in found))
 
     def _find_in_object(self, node: _Node, data: Any, path: Path) -> Iterator[UnknownMembers]:
         if (shape := self._shapes[id(node)]) is None:
@@ -135,7 +138,7 @@ class MemberFinder:
             if _extra(node) == "forbid":
                 raise _NoMatch
             if _drops_members(node):
-                yield UnknownMembers(path, node.get("cls"), sorted(names), missing)
+                yield UnknownMembers(path, node.get("cls"), {name: data[name] for name in sorted(names)}, missing)
 
 
 def _item_schemas(node: _Node, data: Any) -> Sequence[tuple[Any, _Node]]:

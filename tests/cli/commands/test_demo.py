@@ -25,7 +25,6 @@ def test_no_job_is_lost_and_the_suggested_command_works(shell: Shell) -> None:
     assert result.code == ExitCode.OK, result
     assert "SIGKILL" in result.out
     assert "jobs_redelivered" not in result.err
-    assert "handler_shares_queue" not in result.err
     assert " 0 jobs were lost" in result.out
     assert " 0 jobs ran out of order" in result.out
     assert not (shell.directory / "production.db").exists()
@@ -68,4 +67,3 @@ def test_dashboard_demo_runs_until_ctrl_c(shell: Shell) -> None:
 
     assert demo.returncode == ExitCode.OK
     assert not any(map(is_alive, programs))
-    assert not any("handler_shares_queue" in log.read_text() for log in logs)

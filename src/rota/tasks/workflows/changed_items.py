@@ -9,14 +9,12 @@ changes. Since a digest does not tell which fields are new, a mismatch is follow
 from __future__ import annotations
 
 import copy
-import dataclasses
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
 import pydantic
-from pydantic.fields import FieldInfo
 
 from rota.model.job_spec import JobSpec
 from rota.serialization import defaults
@@ -84,7 +82,7 @@ def _read(registry: Registry, items: Sequence[JobSpec[Any]]) -> tuple[list[Any],
             continue
         with suppress(TypeError):  # A hand-written job spec need not fit its task.
             for path, owner, stored in find_objects(task.signature.load_arguments(payload), payload):
-                names = [name for name in _fields(owner) if name in stored]
+                names = [name for name in defaults.fields_of(owner) if name in stored]
                 members += [_Member(owner, name, format_path(path), stored, payload) for name in names]
     return payloads, members
 
@@ -99,20 +97,12 @@ def _removed(members: list[_Member]) -> Iterator[None]:
         data.update(original)
 
 
-def _fields(owner: Any) -> dict[str, Any]:
-    if fields := getattr(type(owner), "__pydantic_fields__", None):
-        return dict(fields)
-    declared = dataclasses.fields(owner) if dataclasses.is_dataclass(owner) else ()
-    return {field.name: field.default if isinstance(field.default, FieldInfo) else field for field in declared}
-
-
 def _has_default(member: _Member) -> bool:
-    field, value = _fields(member.owner)[member.name], getattr(member.owner, member.name)
-    if field.default_factory in defaults.EMPTY_FACTORIES:
-        return not value
-    if callable(field.default_factory):  # It may make a new value each time, so there is nothing to compare with.
+    field = defaults.fields_of(member.owner)[member.name]
+    if callable(field.default_factory) and field.default_factory not in defaults.EMPTY_FACTORIES:
+        # It may make a new value each time, so there is nothing to compare with.
         return member.name not in getattr(member.owner, "__pydantic_fields_set__", ())
-    return (value == field.default) is True
+    return defaults.is_default(field, getattr(member.owner, member.name))
 
 
 def _guesses(candidates: list[_Key]) -> Iterator[frozenset[_Key]]:

@@ -1,0 +1,47 @@
+"""The mark on jobs that were enqueued through a task's own handle.
+
+Other jobs with a name may be meant for a queue's handler, and their payloads may come from another program, with
+members that no task needs. A marked job is neither: it waits for a worker that has its task and can read all of it.
+"""
+
+from __future__ import annotations
+
+import functools
+
+from rota.model.job_spec import JobSpec
+from rota.serialization.codecs import decode_headers, to_json
+from rota.utils.generics import T_co
+
+TASK_HEADER = "rota-task"
+"""Holds the job's name. Older workers show it to their tasks, so a copy on another job must mean nothing."""
+
+
+class TaskCall(JobSpec[T_co]):
+    """A job spec that is stored with the mark."""
+
+    __slots__ = ()
+
+
+def encode_marked_headers(headers: dict[str, str] | None, name: str) -> str:
+    """Return the stored form of a task call's validated headers."""
+    return to_json(headers | {TASK_HEADER: name}) if headers else _mark_alone(name)
+
+
+def is_task_call(headers: str | None, name: str | None) -> bool:
+    """Return whether a job with these stored headers and this name has the mark."""
+    if not headers or name is None:
+        return False
+    return headers == _mark_alone(name) or (TASK_HEADER in headers and decode_headers(headers).get(TASK_HEADER) == name)
+
+
+def visible_headers(text: str | None) -> dict[str, str]:
+    """Parse a job's stored headers for its users, who do not see the mark."""
+    headers = decode_headers(text)
+    headers.pop(TASK_HEADER, None)
+    return headers
+
+
+@functools.lru_cache(maxsize=1024)
+def _mark_alone(name: str) -> str:
+    """Most jobs have no other header, and this spares them encoding and parsing it."""
+    return to_json({TASK_HEADER: name})
