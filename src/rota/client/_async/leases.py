@@ -147,7 +147,7 @@ async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Durat
     deadlines = await runtime.call(
         scope.runner,
         scope.bind(context.engine).heartbeat,
-        [job.claim for job in jobs],
+        [claims.claim_to_renew(job) for job in jobs],
         extension,
         progress if any(progress) else (),
     )

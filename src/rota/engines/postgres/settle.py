@@ -84,6 +84,7 @@ def heartbeat(
             "token": claim.token,
             "extend": claim.visibility if extend is None else extend,
             "progress": update,
+            "keep_done": claim.keep_done,
         }
         for claim, update in zip(claims, progress or [None] * len(claims), strict=True)
     ]
