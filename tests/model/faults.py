@@ -329,10 +329,53 @@ class CompensationExpires(Model):
 class CancelledWorkflowAbsorbsDuplicates(Model):
     """F16"""
 
-    def resolve_conflict(self, new: NewJob, holder: int, run_at: int) -> EnqueueResult:
+    def resolve_conflict(self, new: NewJob, holder: int, run_at: int) -> EnqueueResult | None:
         if new.on_conflict == "return":
             return EnqueueResult(holder, is_duplicate=True)
         return super().resolve_conflict(new, holder, run_at)
+
+
+class LowerIdOvertakesAWorkflow(Model):
+    """L5"""
+
+    def group_head(self, group: str) -> Job | None:
+        for job in self.live(group):
+            job.holds_group = False
+        return super().group_head(group)
+
+
+class RedrivenWorkflowKeepsItsGroup(Model):
+    """L5"""
+
+    def redrive_job(self, job: Job, position: Position) -> RedriveRow:
+        holds_group = job.holds_group
+        row = super().redrive_job(job, position)
+        job.holds_group = holds_group and position == "original"
+        return row
+
+
+class ReplacementOvertakesItsGroup(Model):
+    """Q15"""
+
+    def is_followed(self, job: Job) -> bool:
+        return False
+
+
+class ReplacementGoesToTheBack(Model):
+    """Q15"""
+
+    def resolve_conflict(self, new: NewJob, holder: int, run_at: int) -> EnqueueResult | None:
+        result = super().resolve_conflict(new, holder, run_at)
+        if result and new.on_conflict == "replace":
+            self.table[holder].run_at = run_at
+        return result
+
+
+class CancelEndsTheFirstDelay(Model):
+    """F16"""
+
+    def is_early(self, job: Job) -> bool:
+        return False
 
 
 class SleepIgnoresItsSignal(Model):

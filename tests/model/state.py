@@ -60,6 +60,8 @@ class Job:
     """The model has no callbacks, so a batch is only a label."""
     checkpoints: frozenset[str] = frozenset()
     """Only their names."""
+    holds_group: bool = False
+    """L5: a worker has started this workflow since it last joined its group."""
     waits_for: str | None = None
     until: frozenset[tuple[str, str]] = frozenset()
     """F7: each sleep that has a signal, with that signal."""
@@ -132,7 +134,7 @@ class QueueState:
         if self.options.ordered:
             # A job that is not ready yet blocks its group.
             waiting = [job for job in self.live(group) if not self.occupies_slot(job) and not self.is_expired(job)]
-            return min(waiting, key=lambda job: job.id, default=None)
+            return min(waiting, key=lambda job: (not job.holds_group, job.id), default=None)
         return min([job for job in self.live(group) if self.is_claimable(job)], key=self.rank, default=None)
 
     def is_blocked(self, group: str) -> bool:

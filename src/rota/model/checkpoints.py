@@ -3,6 +3,7 @@
 | Checkpoint         | Value                                                                            |
 |--------------------|----------------------------------------------------------------------------------|
 | `workflow`         | `NO_VALUE`, once the job enters its first step or wait, or is sent a signal      |
+|                    | `rules.HOLDS_GROUP`, once a worker has started it in a group, until a redrive    |
 | `step:NAME`        | The encoded return value                                                         |
 | `loop:NAME`        | A `LoopState`                                                                    |
 | `signal:NAME`      | The encoded signal, or `NO_VALUE` after the timeout                              |
@@ -55,6 +56,8 @@ WAKE_TASK = "rota.wake"
 PARENT_HEADER = "rota-parent"
 ORDERED_HEADER = "rota-ordered"
 """Marks the descendants of a job that blocks an ordered group."""
+MAX_BYTES = 16 * 1024 * 1024
+"""How much a job's steps may store, and how full a large signal may leave the job."""
 _DIGEST_PREFIX = "#arguments "
 
 

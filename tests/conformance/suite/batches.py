@@ -466,6 +466,7 @@ def test_sweep_deletes_old_batches_and_their_dead_members(store: Any, queue: Any
     """Contract: B3, Q12."""
     queue.start_batch([JobSpec("member", keep_dead=DAY)], JobSpec("then"), when="settled")
     assert queue.claim_one().fail()
+    assert queue.claim_one().ack()
     clock.set(1000 + 7 * DAY - 0.000001)
     queue.sweep_expired()
     assert (len(store.batches()), queue.stats().dead) == (1, 1)
@@ -479,6 +480,7 @@ def test_sweep_deletes_old_batches_and_their_dead_members(store: Any, queue: Any
 def test_batch_is_deleted_a_week_after_it_finishes(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: B3."""
     ended = queue.start_batch([], JobSpec("then"))
+    assert queue.claim_one().ack()
     waiting = queue.start_batch(["a"], JobSpec("then"))
     clock.advance(7 * DAY - 1)
     maintain(store)
@@ -490,3 +492,34 @@ def test_batch_is_deleted_a_week_after_it_finishes(store: Any, queue: Any, clock
     assert [batch.id for batch in store.batches()] == [waiting.id]
     with pytest.raises(LookupError):
         ended.stats()
+
+
+@pytest.mark.parametrize("state", ["delayed", "running", "dead", "redriven to the tail"])
+@pytest.mark.parametrize("ending", ["ack", "purge"])
+def test_batch_lasts_as_long_as_its_callback(
+    store: Any, queue: Any, clock: ManualClock, state: str, ending: str
+) -> None:
+    """Contract: B3."""
+    then = store.queue("then", visibility=30 * DAY, keep_done=30 * DAY)
+    callback = JobSpec("then", queue="then", delay=9 * DAY if state == "delayed" else 0, visibility=30 * DAY)
+    batch = queue.start_batch([JobSpec("member", keep_dead=DAY)], callback, when="settled")
+    assert queue.claim_one().fail()
+    job = then.claim_one()
+    if state in ("dead", "redriven to the tail"):
+        assert job.fail()
+
+    for _ in range(2):
+        clock.advance(8 * DAY)
+        if state == "redriven to the tail":
+            then.redrive([dead.id for dead in then.jobs("dead")], position="tail")
+        queue.sweep_expired()
+        assert batch.stats().dead == 1
+
+    if ending == "purge":
+        then.purge()
+    else:
+        then.redrive([dead.id for dead in then.jobs("dead")])
+        assert (then.claim_one() or job).ack()
+    clock.advance(3600)
+    queue.sweep_expired()
+    assert (store.batches(), queue.stats().dead) == ([], 0)

@@ -12,7 +12,7 @@ import rota
 from conformance.suite.fixtures import TIMEOUT
 from rota.errors import EngineBusy
 from rota.model.rows import Settlement
-from rota.model.rules import CHUNK_SIZE
+from rota.model.rules import CANCELLED_EARLY, CHUNK_SIZE
 from rota.testing.clock import ManualClock
 from rota.utils.units import HOUR
 
@@ -183,3 +183,33 @@ def test_deleting_the_children_settles_their_batch(store: Any, queue: Any) -> No
     assert queue.context.engine.cancel_children(batch.id) == []
     assert [job.payload for job in queue.jobs()] == ["other", "then"]
     assert queue.request_cancel(other)
+
+
+@pytest.mark.parametrize("route", ["request", "transaction", "parent"])
+@pytest.mark.parametrize("elapsed", [59.999999, 60])
+def test_a_signalled_job_that_is_not_yet_due_becomes_a_dead_letter(
+    store: Any, clock: ManualClock, route: str, elapsed: float
+) -> None:
+    """Contract: F16."""
+    queue = store.queue("articles", ordered=True, on_dead="pause")
+    members = [rota.JobSpec("x", group="a", delay=60)]
+    batch = queue.start_batch(members, then=rota.JobSpec("then", queue="callbacks"), when="settled")
+    (job_id,), engine = [job.id for job in queue.jobs("pending")], queue.context.engine
+    next_id = queue.enqueue("next", group="a")
+    assert queue.signal(job_id, "paid", 1)
+    clock.advance(elapsed)
+    is_early = elapsed < 60
+
+    if route == "parent":
+        assert engine.cancel_children(batch.id) == [job_id] * (not is_early)
+    elif route == "request":
+        assert queue.request_cancel(job_id)
+    else:
+        with store.transaction() as tx:
+            assert queue.request_cancel(job_id, tx=tx)
+            assert queue.request_cancel(job_id, tx=tx) == (not is_early)
+
+    record = queue.get_job(job_id)
+    assert (record.state, record.last_error) == (("dead", CANCELLED_EARLY) if is_early else ("pending", None))
+    assert engine.checkpoint_values(job_id, ["cancel", "signal:paid"]) == ["", "1"]
+    assert queue.claim_one().id == (next_id if is_early else job_id)

@@ -166,3 +166,37 @@ def test_expired_job_does_not_pause_its_group(store: Any) -> None:
     assert queue.sweep_expired() == 1
 
     assert claimed(queue) == ["next"]
+
+
+@pytest.mark.parametrize("committed", [0, 1, 3, 6])
+def test_a_replacement_never_overtakes_a_later_job_of_its_group(store: Any, committed: int) -> None:
+    """Contract: Q15, L5."""
+    queue = store.queue("search", ordered=True)
+    index = [JobSpec(f"index {n}", group="page", unique_key="index") for n in range(4)]
+    specs = [*index[:2], JobSpec("remove", group="page"), index[2], JobSpec("elsewhere", group="other"), index[3]]
+
+    def enqueue(spec: JobSpec, tx: Any = None) -> int:
+        options = {"unique_key": spec.unique_key, "on_conflict": "replace"} if spec.unique_key else {}
+        return queue.enqueue(spec.payload, group=spec.group, tx=tx, **options)
+
+    ids = [enqueue(spec) for spec in specs[:committed]]
+    with store.transaction() as tx:
+        ids += [enqueue(spec, tx) for spec in specs[committed:]]
+
+    assert ids[0] == ids[1] < ids[2] < ids[3] == ids[5] == queue.find_key("index")
+    assert queue.get_job(ids[0]).unique_key is None
+    assert [payload for payload in drain(queue) if payload != "elsewhere"] == ["index 1", "remove", "index 3"]
+
+
+@pytest.mark.parametrize(("delay", "order"), [(0, ["new", "backlog"]), (1, ["backlog", "new"])])
+def test_a_replacement_without_a_delay_keeps_its_place(queue: Any, clock: ManualClock, delay: int, order: Any) -> None:
+    """Contract: Q15."""
+    queue.enqueue("old", unique_key="key", on_conflict="replace")
+    clock.advance(1)
+    queue.enqueue("backlog")
+    clock.advance(1)
+
+    queue.enqueue("new", unique_key="key", on_conflict="replace", delay=delay)
+
+    clock.advance(1)
+    assert drain(queue) == order

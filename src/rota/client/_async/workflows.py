@@ -12,6 +12,7 @@ from rota.client._async import paging, runtime
 from rota.client.context import QueueContext
 from rota.client.session import Session, Tx
 from rota.engines.base.bulk import bulk_step, in_chunks
+from rota.errors import PayloadTooLarge
 from rota.model import checkpoints, rules
 from rota.model.checkpoints import ChildBatch, Children, Parent
 from rota.model.rows import WORKFLOW_STATES, CheckpointRow, JobFilter, JobRow, WorkflowState
@@ -21,6 +22,7 @@ from rota.utils import units, validation
 from rota.utils.notifier import queue_address
 from rota.utils.units import seconds
 
+_SMALL_SIGNAL = 1024  # Characters. Such a signal always fits, so a full workflow can still be told to finish.
 _MAX_SCANNED_CHUNKS = 10
 _CROWDED_PAGE = 250  # Orphans. This must be less than a full page on any engine.
 
@@ -48,6 +50,8 @@ async def end_wait(context: QueueContext, job_id: int, key: str, value: str, tx:
         [checkpoints.STARTED, checkpoints.CANCEL, f"deadline:{key}", f"shielded:{key}"],
     )
     started, cancel_request, deadline, shielded = await runtime.call(scope.runner, read, job_id, names)
+    if len(value) > _SMALL_SIGNAL and started is not None:
+        await _check_room(context, job_id, key, value)
     if started is None:
         if cancel_request is not None:  # A cancelled child without steps, which the mark below would get retried.
             return False
@@ -58,6 +62,16 @@ async def end_wait(context: QueueContext, job_id: int, key: str, value: str, tx:
         return await signal(context, job_id, key, value, tx)
     is_over = deadline is not None and shielded is None
     return not is_over and await signal(context, job_id, key, checkpoints.LATE + value, tx)
+
+
+async def _check_room(context: QueueContext, job_id: int, key: str, value: str) -> None:
+    stored = await load(context, job_id)
+    size = len(value.encode()) + sum(len(row.value.encode()) for row in stored.values())
+    if key not in stored and size > checkpoints.MAX_BYTES:
+        raise PayloadTooLarge(
+            f"{checkpoints.label(key)} would take the checkpoints of job {job_id} over {checkpoints.MAX_BYTES >> 20} "
+            "MiB, so it was not sent: store the data elsewhere, and send a reference to it"
+        )
 
 
 async def load(context: QueueContext, job_id: int, prefix: str = "") -> dict[str, CheckpointRow]:

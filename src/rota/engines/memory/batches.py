@@ -30,8 +30,8 @@ class MemoryBatches:
     def cancel(self, batch_id: int) -> int:
         return self._run(_cancel, batch_id)
 
-    def maintain(self) -> int | None:
-        return self._run(_prune)
+    def maintain(self, prune: bool = True) -> int | None:
+        return self._run(_maintain, prune)
 
 
 def start_batch(writes: WriteSet, queue: QueueState, jobs: Sequence[NewJob], batch: NewBatch) -> int:
@@ -69,6 +69,13 @@ def member_deleted(store: StoreState, job: Job) -> None:
             _finish(store, batch)
         else:
             _check_completion(store, batch)
+
+
+def job_renumbered(store: StoreState, job: Job, old_id: int) -> None:
+    """If a job that got a new ID is a callback, let its batch follow it."""
+    batch = store.batches.get(deferred.batch_of_callback(job.headers) or 0)
+    if batch is not None and batch.callback_id == old_id:
+        batch.callback_id = job.id
 
 
 def retains(store: StoreState, job: Job) -> bool:
@@ -131,10 +138,14 @@ def _cancel(store: StoreState, batch_id: int) -> int:
     return count
 
 
-def _prune(store: StoreState) -> int | None:
-    for batch in store.batch_retention.pop_until(store.now):
-        del store.batches[batch.id]
-        _reschedule_retention(store, batch)
+def _maintain(store: StoreState, prune: bool) -> int | None:
+    for batch in store.batch_retention.pop_until(store.now) if prune else ():
+        callback = store.queue(batch.callback_queue).jobs.get(batch.callback_id or 0)
+        if callback is not None and callback.state != "done":
+            store.batch_retention.push(batch, store.now + rules.BATCH_CLEANUP_INTERVAL)
+        else:
+            del store.batches[batch.id]
+            _reschedule_retention(store, batch)
     return store.now + rules.BATCH_CLEANUP_INTERVAL if store.batches else None
 
 

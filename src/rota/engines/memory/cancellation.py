@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from rota.engines.memory import admin, enqueue
+from rota.engines.memory import admin, enqueue, settle
 from rota.engines.memory.models import Job, Resource
-from rota.engines.memory.state import QueueState
+from rota.engines.memory.state import QueueState, StoreState
 from rota.engines.memory.writes import JobVersion, WriteSet
 from rota.errors import EngineBusy
 from rota.model import rules
@@ -31,7 +31,7 @@ def cancel_children(writes: WriteSet, queue: QueueState, batch_id: int) -> list[
     }
     actions = {job.id: _stage(writes, queue, job, is_child=True) for job in members if job not in waiting}
     writes.defer(admin.delete, writes.store, queue, list(waiting))
-    return sorted(job_id for job_id, action in actions.items() if action not in (None, "delete"))
+    return sorted(job_id for job_id, action in actions.items() if action not in (None, "delete", "dead_letter"))
 
 
 def _stage(
@@ -43,11 +43,17 @@ def _stage(
     action = rules.cancel_action(
         "dead" if version.is_finished else "pending",
         is_running=version.claim is not None and not rules.is_lease_expired(version.claim.claim_expires_at, queue.now),
+        is_early=not (job.attempts or job.releases or job.last_error) and writes.ready_time(queue, job) > queue.now,
         has_started=not force and writes.has_checkpoint(queue, job.id, STARTED),
         has_cancel_request=writes.has_checkpoint(queue, job.id, CANCEL),
         is_child=is_child and not force,
     )
     if action in (None, "keep"):
+        return action
+    if action == "dead_letter":
+        writes.write_job(queue, job, JobVersion(None, is_finished=True))
+        writes.write_checkpoint(queue, job.id, CANCEL, NO_VALUE)
+        writes.defer(_dead_letter, writes.store, queue, job, queue.now)
         return action
     if action != "delete" and job.unique_key is not None:
         _stage_key(writes, queue, job, job.unique_key, is_redrive=action == "redrive")
@@ -79,6 +85,12 @@ def _stage_key(writes: WriteSet, queue: QueueState, job: Job, key: str, *, is_re
                 writes.versions[resource] = job
 
 
+def _dead_letter(store: StoreState, queue: QueueState, job: Job, at: int) -> None:
+    queue.put_checkpoint(CheckpointRow(job.id, CANCEL, at, NO_VALUE))
+    job.last_error = rules.CANCELLED_EARLY
+    settle.archive_dead(store, queue, job, rules.FAILED, at)
+
+
 def _store_cancel_request(queue: QueueState, job: Job, action: rules.CancelAction | None, at: int) -> None:
     if CANCEL not in queue.checkpoints.get(job.id, ()):
         queue.put_checkpoint(CheckpointRow(job.id, CANCEL, at, NO_VALUE))
@@ -89,6 +101,8 @@ def _store_cancel_request(queue: QueueState, job: Job, action: rules.CancelActio
         queue.put_checkpoint(CheckpointRow(job.id, rules.WAITING_CHECKPOINT, at, CANCEL))
         job.attempts -= job.is_exhausted
     else:
+        if job.is_expired(at):
+            queue.release_group(job)
         job.state, job.claim, job.parked_until = "pending", None, None
         job.attempts, job.run_at = 0, min(job.run_at, at)
     job.expires_at = None

@@ -11,6 +11,7 @@ from rota.engines.memory.connection import Connection
 from rota.engines.memory.models import Batch, Job, KeyHolder, LastClaim
 from rota.engines.memory.state import QueueState, StoreState
 from rota.model import deferred, rules
+from rota.model.checkpoints import STARTED
 from rota.model.dump import (
     DumpedBatch,
     DumpedCheckpoint,
@@ -109,7 +110,10 @@ def _dump_checkpoints(store: StoreState) -> Iterator[DumpedCheckpoint]:
 
 
 def _load_checkpoint(store: StoreState, dumped: DumpedCheckpoint) -> None:
-    store.queue(dumped.queue, create=True).put_checkpoint(CheckpointRow(*dumped[1:]))
+    queue = store.queue(dumped.queue, create=True)
+    queue.put_checkpoint(CheckpointRow(*dumped[1:]))
+    if dumped.name == STARTED and dumped.job_id in queue.jobs:
+        queue.reindex(queue.jobs[dumped.job_id])
 
 
 def _dump_keys(store: StoreState) -> Iterator[DumpedKey]:

@@ -11,7 +11,9 @@ from rota.model.rates import Rate
 from rota.model.rows import Claim, JobOptions, JobRow, NewJob, Reason, State, When, convert
 
 SortKey = tuple[int, ...]
-Resource = tuple[Literal["job", "expiry", "refund", "checkpoints", "unique key", "schedule"], str, int | str]
+Resource = tuple[
+    Literal["job", "ready time", "expiry", "refund", "checkpoints", "unique key", "schedule"], str, int | str
+]
 """Something that a transaction can lock: its kind, its queue (empty for a schedule), and its ID or name."""
 Category = Literal["due", "scheduled", "retrying", "processing", "done", "dead"]
 """A job's state, with "pending" subdivided for listing and counting."""
@@ -133,6 +135,8 @@ class Group:
     priority: int
     """The priority of the first job. In a transport, later jobs inherit it."""
     jobs: dict[int, Job] = field(default_factory=dict)
+    last_id: int = 0
+    """The highest ID that has joined the group."""
     waiting: Heap[Job, SortKey] = field(default_factory=Heap)
     """The candidates for `head`."""
     head: Job | None = None

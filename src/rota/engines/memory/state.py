@@ -16,6 +16,7 @@ from typing import Any
 from rota.engines.memory.indexes import Heap, IdSet
 from rota.engines.memory.models import Batch, Category, Group, Job, KeyHolder, LastClaim, Limit, Resource, SortKey
 from rota.model import rows, rules
+from rota.model.checkpoints import NO_VALUE, STARTED
 from rota.model.rates import Rate
 
 
@@ -81,6 +82,7 @@ class QueueState:
             group = self.groups.get(job.group) or Group(job.group, job.priority)
             self.groups[group.name] = group
             group.jobs[job.id] = job
+            group.last_id = max(group.last_id, job.id)
             if self.options.transport:
                 job.priority = group.priority
         self.reindex(job)
@@ -125,6 +127,15 @@ class QueueState:
         if checkpoint.job_id not in self.jobs:
             self.orphans.add(checkpoint.job_id)
 
+    def holds_group(self, job: Job) -> bool:
+        """Whether a job is a workflow that goes before the lower IDs of its ordered group."""
+        return self.get_checkpoint(job.id, STARTED) == rules.HOLDS_GROUP
+
+    def release_group(self, job: Job) -> None:
+        """Make a workflow wait for its turn again. Reindex it afterwards."""
+        if self.holds_group(job):
+            self.put_checkpoint(self.checkpoints[job.id][STARTED]._replace(value=NO_VALUE))
+
     def group_of(self, job: Job) -> Group | None:
         """Return a live job's group."""
         return None if job.group is None or job.finished_at is not None else self.groups[job.group]
@@ -168,7 +179,7 @@ class QueueState:
             job.add_to(self.exhausted)
         elif group and self.options.ordered:
             # Delayed jobs are included, so that they block their successors.
-            job.push_to(group.waiting, (job.id,))
+            job.push_to(group.waiting, (not self.holds_group(job), job.id))
         elif group and not job.is_delayed(self.now):
             job.push_to(group.waiting, (-job.priority, job.run_at, job.id))
         elif not group and self.is_available(job):

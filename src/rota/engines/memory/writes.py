@@ -40,6 +40,8 @@ class WriteSet:
     steps: list[tuple[Callable[..., object], tuple[Any, ...]]] = field(default_factory=list)
     versions: dict[Resource, Any] = field(default_factory=dict)
     """Staged values, which let a transaction read its own writes."""
+    last_ids: dict[tuple[str, str], int] = field(default_factory=dict)
+    """The last job that was staged in each ordered group, by queue and group. Unlike `versions`, these lock nothing."""
 
     def defer(self, step: Callable[[*Ts], object], *args: *Ts) -> None:
         """Call `step(*args)` on commit. It must not fail."""
@@ -79,6 +81,14 @@ class WriteSet:
         """Return whether a job has used all of its attempts, and no refund is staged."""
         return job.is_exhausted and not self.read(("refund", queue.name, job.id), False)
 
+    def ready_time(self, queue: QueueState, job: Job) -> int:
+        """Return a pending job's ready time, or the one that a staged replacement asked for."""
+        return self.read(("ready time", queue.name, job.id), job.run_at)
+
+    def last_id(self, queue: QueueState, group: str) -> int:
+        """Return the ID of the last job that was staged in an ordered group, or 0."""
+        return self.last_ids.get((queue.name, group)) or (self.parent.last_id(queue, group) if self.parent else 0)
+
     def is_expired(self, queue: QueueState, job: Job) -> bool:
         """Return whether a job has expired, after any staged change to its expiry."""
         return rules.is_expired(self.read(("expiry", queue.name, job.id), job.expires_at), queue.now)
@@ -101,6 +111,7 @@ class WriteSet:
         if self.parent:
             self.parent.steps += self.steps
             self.parent.versions |= self.versions
+            self.parent.last_ids |= self.last_ids
             _set_locked(self.store, self.versions, True)
         else:
             unlock(self.store, self.versions)

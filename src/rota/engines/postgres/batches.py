@@ -18,6 +18,7 @@ FIND = Statement(
 )
 CANCEL = Statement("SELECT {schema}.cancel_batch(%s, %s)", slow=True)
 MAINTAIN = Statement("SELECT {schema}.maintain_batches(%s)")
+CHECK = Statement("SELECT {schema}.check_batches(%s)")
 
 
 class PostgresBatches:
@@ -43,8 +44,8 @@ class PostgresBatches:
         return int(count)
 
     @operation
-    def maintain(self) -> Steps[int | None]:
+    def maintain(self, prune: bool = True) -> Steps[int | None]:
         next_call_at = 0
         while next_call_at == 0:
-            ((next_call_at,),) = yield MAINTAIN, (self._now(),)
+            ((next_call_at,),) = yield MAINTAIN if prune else CHECK, (self._now(),)
         return None if next_call_at is None else int(next_call_at)

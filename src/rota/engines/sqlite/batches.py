@@ -7,7 +7,7 @@ from rota.engines.sqlite.enqueue import enqueue
 from rota.engines.sqlite.options import QueueHandle
 from rota.engines.sqlite.rows import IDS, StoredQueue
 from rota.model import deferred, rules
-from rota.model.rows import BatchRow, NewBatch, NewJob
+from rota.model.rows import BatchRow, JobRow, NewBatch, NewJob
 
 OPEN_MEMBERS = "rota_jobs WHERE batch_id = batch.id"
 DEAD_MEMBERS = "rota_finished_jobs WHERE batch_id = batch.id AND state = 'dead'"
@@ -68,6 +68,16 @@ def on_member_discarded(db: Database, batch_id: int) -> None:
         enqueue_callback_if_due(db, batch_id)
 
 
+def on_renumbered(db: Database, job: JobRow, new_id: int) -> None:
+    """If a job that gets a new ID is a callback, let its batch follow it."""
+    db.execute(
+        "UPDATE rota_batches SET callback_id = :new_id WHERE id = :id AND callback_id = :old_id",
+        id=deferred.batch_of_callback(job.headers),
+        old_id=job.id,
+        new_id=new_id,
+    )
+
+
 def cancel_callback(db: Database, batch_id: int) -> None:
     """Finish a batch without its callback, unless it has already finished."""
     if db.execute(
@@ -119,9 +129,12 @@ def next_maintenance(db: Database) -> int | None:
 
 
 def prune(db: Database) -> int:
-    """Delete one chunk of old batches and return its size."""
+    """Delete one chunk of the old batches whose callback is done or gone, and return its size."""
     batch_ids = db.column(
-        "SELECT id FROM rota_batches WHERE finished_at <= :cutoff LIMIT :limit",
+        """SELECT id FROM rota_batches WHERE finished_at <= :cutoff
+            AND NOT EXISTS (SELECT 1 FROM rota_jobs WHERE id = callback_id)
+            AND NOT EXISTS (SELECT 1 FROM rota_finished_jobs WHERE id = callback_id AND state = 'dead')
+        LIMIT :limit""",
         cutoff=db.now - rules.BATCH_RETENTION,
         limit=rules.CHUNK_SIZE,
     )

@@ -1,5 +1,7 @@
 """Deleting a job, or asking it to stop."""
 
+from typing import Any
+
 from rota.engines.sqlite import admin, checkpoints, finish, placement
 from rota.engines.sqlite.database import Database
 from rota.engines.sqlite.rows import HAS_VALID_LEASE, StoredQueue, get_live_job
@@ -9,11 +11,12 @@ from rota.model.rows import CheckpointRow
 
 _HAS = "EXISTS (SELECT 1 FROM rota_checkpoints WHERE job_id = id AND name = '{}')"
 _FACTS = f"{_HAS.format(STARTED)}, {_HAS.format(CANCEL)}"
+_IS_EARLY = "run_at > :now AND attempts = 0 AND releases = 0 AND last_error IS NULL"
 _SELECT = f"""
-    SELECT id, iif(token IS NULL, 'pending', 'processing'), {HAS_VALID_LEASE}, {_FACTS}
+    SELECT id, iif(token IS NULL, 'pending', 'processing'), {HAS_VALID_LEASE}, {_IS_EARLY}, {_FACTS}
     FROM rota_jobs WHERE {{where}} AND +queue_id = :queue_id
     UNION ALL
-    SELECT id, state, false, {_FACTS}
+    SELECT id, state, false, false, {_FACTS}
     FROM rota_finished_jobs WHERE {{where}} AND +queue_id = :queue_id AND state = 'dead'
     ORDER BY id LIMIT :limit"""
 
@@ -21,16 +24,7 @@ _SELECT = f"""
 def request_cancel(db: Database, queue: StoredQueue, job_id: int, force: bool = False, is_child: bool = False) -> bool:
     """Cancel a job, and return False if it stays finished."""
     row = db.first(_SELECT.format(where="id = :id"), id=job_id, queue_id=queue.id, limit=1)
-    if row is None:
-        return False
-    _, state, is_running, has_started, has_cancel_request = row
-    action = rules.cancel_action(
-        state,
-        is_running=is_running,
-        has_started=has_started and not force,
-        has_cancel_request=has_cancel_request,
-        is_child=is_child and not force,
-    )
+    action = None if row is None else _decide(row, force=force, is_child=is_child)
     _apply(db, queue, {job_id: action})
     return action is not None
 
@@ -38,17 +32,23 @@ def request_cancel(db: Database, queue: StoredQueue, job_id: int, force: bool = 
 def cancel_children(db: Database, queue: StoredQueue, batch_id: int, after: int) -> tuple[list[int], int | None]:
     """Cancel one page of a batch's members. Returns the IDs of those that remain live, and the next page's cursor."""
     select = _SELECT.format(where="batch_id = :batch_id AND id > :after")
-    actions = {
-        job_id: rules.cancel_action(
-            state, is_running=is_running, has_started=has_started, has_cancel_request=has_cancel_request, is_child=True
-        )
-        for job_id, state, is_running, has_started, has_cancel_request in db.all(
-            select, batch_id=batch_id, after=after, queue_id=queue.id, limit=rules.CHUNK_SIZE
-        )
-    }
+    rows = db.all(select, batch_id=batch_id, after=after, queue_id=queue.id, limit=rules.CHUNK_SIZE)
+    actions = {row[0]: _decide(row, force=False, is_child=True) for row in rows}
     _apply(db, queue, actions)
-    live = [job_id for job_id, action in actions.items() if action not in (None, "delete")]
+    live = [job_id for job_id, action in actions.items() if action not in (None, "delete", "dead_letter")]
     return live, max(actions) if len(actions) == rules.CHUNK_SIZE else None
+
+
+def _decide(row: tuple[Any, ...], *, force: bool, is_child: bool) -> rules.CancelAction | None:
+    _, state, is_running, is_early, has_started, has_cancel_request = row
+    return rules.cancel_action(
+        state,
+        is_running=is_running,
+        is_early=is_early,
+        has_started=has_started and not force,
+        has_cancel_request=has_cancel_request,
+        is_child=is_child and not force,
+    )
 
 
 def _apply(db: Database, queue: StoredQueue, actions: dict[int, rules.CancelAction | None]) -> None:
@@ -56,6 +56,13 @@ def _apply(db: Database, queue: StoredQueue, actions: dict[int, rules.CancelActi
         if action in ("notify", "restart", "redrive"):
             _store_cancel_request(db, queue, job_id, action)
     # Last, so that the batch does not finish before its dead members are redriven.
+    for job_id, action in actions.items():
+        if action == "dead_letter":
+            checkpoints.put(db, queue, CheckpointRow(job_id, CANCEL, db.now, NO_VALUE))
+            db.execute(
+                "UPDATE rota_jobs SET last_error = :error WHERE id = :id", id=job_id, error=rules.CANCELLED_EARLY
+            )
+            finish.archive_dead(db, queue, job_id, rules.FAILED, rules.CANCELLED_EARLY)
     if deleted := [job_id for job_id, action in actions.items() if action == "delete"]:
         finish.discard(db, queue, deleted)
 
@@ -72,6 +79,8 @@ def _store_cancel_request(db: Database, queue: StoredQueue, job_id: int, action:
             id=job_id,
         )
     else:
+        if db.scalar("SELECT expires_at <= :now FROM rota_jobs WHERE id = :id", id=job_id):
+            placement.release_group(db, job_id)
         db.execute(
             """UPDATE rota_jobs SET expires_at = NULL, attempts = 0, token = NULL, worker_id = NULL,
                 lease_expired_at = NULL

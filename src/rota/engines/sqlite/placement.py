@@ -4,8 +4,9 @@ from typing import NamedTuple
 
 from rota.engines.sqlite import groups
 from rota.engines.sqlite.database import Database
-from rota.engines.sqlite.rows import LiveJob, Stage, StoredQueue
+from rota.engines.sqlite.rows import IS_HOLD, LiveJob, Stage, StoredQueue
 from rota.model import rules
+from rota.model.checkpoints import NO_VALUE
 
 
 class Placement(NamedTuple):
@@ -36,6 +37,10 @@ def place(
 def requeue(db: Database, queue: StoredQueue, job: LiveJob, run_at: int) -> int:
     """Put a job back in the queue with a ready time. Returns the number of expired jobs that its group skipped."""
     placement = place(queue, db.now, job.priority, run_at, job.expires_at, has_group=job.group_id is not None)
+    if queue.options.ordered and db.first(
+        f"SELECT 1 FROM rota_checkpoints WHERE job_id = :id AND {IS_HOLD}", id=job.id
+    ):
+        placement = placement._replace(group_rank=-1)  # A started workflow goes before any lower ID.
     db.execute(
         """UPDATE rota_jobs SET run_at = :run_at, stage = :stage, valid_until = :valid_until, sort_key = :run_at,
             sequence = iif(:is_claimable, id, NULL), group_rank = :group_rank, group_time = :group_time
@@ -45,6 +50,11 @@ def requeue(db: Database, queue: StoredQueue, job: LiveJob, run_at: int) -> int:
         **placement._asdict(),
     )
     return 0 if job.group_id is None else groups.update_head(db, queue, job.group_id)
+
+
+def release_group(db: Database, job_id: int) -> None:
+    """Make a workflow wait for its turn in its ordered group again, from when it is next placed."""
+    db.execute(f"UPDATE rota_checkpoints SET value = '{NO_VALUE}' WHERE job_id = :id AND {IS_HOLD}", id=job_id)
 
 
 def park(db: Database, queue: StoredQueue, job_id: int, group_id: int, until: int) -> None:

@@ -12,6 +12,7 @@ from rota.engines.sqlite.rows import (
     EXPIRED_LEASES,
     GROUP_NAME,
     HAS_VALID_LEASE,
+    HOLDS_GROUP,
     LEASED_JOBS,
     LIVE_ROW,
     NOT_EXPIRED,
@@ -289,7 +290,7 @@ def explain_input(db: Database, queue: StoredQueue, job_id: int | None, group: s
 
 def _next_in_group(db: Database, queue: StoredQueue, group_id: int) -> JobRow | None:
     """Return a parked message, the job that would be head once timers have run, or else the next delayed job."""
-    order = "id" if queue.options.ordered else "priority DESC, run_at, id"
+    order = f"NOT {HOLDS_GROUP}, id" if queue.options.ordered else "priority DESC, run_at, id"
     job_id = db.scalar(
         f"""SELECT coalesce(
             (SELECT id FROM {_first_in_group("active")} WHERE token IS NULL AND valid_until >= :now),

@@ -3,6 +3,8 @@
 from typing import Literal, NamedTuple
 
 from rota.engines.sqlite.database import Database, select_list
+from rota.model import rules
+from rota.model.checkpoints import STARTED
 from rota.model.rates import Rate
 from rota.model.rows import JobRow, QueueOptions
 
@@ -48,6 +50,9 @@ RETRYING_JOBS = "rota_jobs INDEXED BY rota_jobs_retrying WHERE queue_id = :queue
 # Expressions over a row of `rota_jobs`.
 GROUP_NAME = "(SELECT name FROM rota_groups WHERE rota_groups.id = group_id)"
 PAYLOAD = "(SELECT payload FROM rota_payloads WHERE job_id = rota_jobs.id)"
+# True of the checkpoint that makes a workflow stay the head of its ordered group.
+IS_HOLD = f"name = '{STARTED}' AND value = '{rules.HOLDS_GROUP}'"
+HOLDS_GROUP = f"EXISTS (SELECT 1 FROM rota_checkpoints WHERE job_id = id AND {IS_HOLD})"
 # Without `key_until`, a job releases its key at its first claim.
 HELD_KEY = "iif(key_until IS NULL AND claimed_at IS NOT NULL, NULL, rota_jobs.unique_key)"
 

@@ -5,11 +5,9 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable
 
-from rota.model.checkpoints import UNTIL_PREFIX, label
+from rota.model.checkpoints import MAX_BYTES, UNTIL_PREFIX, label
 from rota.model.rows import CheckpointRow
 from rota.tasks.workflows.definitions import UsageError
-
-MAX_BYTES = 16 * 1024 * 1024
 
 
 class Progress:
@@ -38,7 +36,7 @@ class Progress:
         with self._lock:
             for row in rows:
                 self.stored.setdefault(row.name, row.value)
-            self._size = sum(len(value.encode()) for value in self.stored.values())
+            self._size = sum(_counted_size(key, value) for key, value in self.stored.items())
 
     def check_size(self, key: str, value: str) -> None:
         """Refuse a checkpoint that would make the job too expensive to resume."""
@@ -56,7 +54,7 @@ class Progress:
         self._on_commit()
 
     def _size_with(self, key: str, value: str) -> int:
-        return self._size + len(value.encode()) - len(self.stored.get(key, "").encode())
+        return self._size + _counted_size(key, value) - _counted_size(key, self.stored.get(key, ""))
 
     def unseen_signals(self) -> list[str]:
         """Return the keys of the signals that a sleep has waited for, and that no sleep or `receive` has reported."""
@@ -64,3 +62,8 @@ class Progress:
         awaited = {value for name, value in stored.items() if name.startswith(UNTIL_PREFIX) and value}
         reported = {value for name, value in stored.items() if name.startswith("sleep:")}
         return sorted(awaited - reported - self.received)
+
+
+def _counted_size(key: str, value: str) -> int:
+    # Signals are limited as they are sent. If they counted here, senders could leave the workflow no room for a step.
+    return 0 if key.startswith("signal:") else len(value.encode())

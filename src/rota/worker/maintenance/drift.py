@@ -23,20 +23,20 @@ ROLLOUT_TIME = 600 * SECOND
 
 
 class DriftDetector:
-    """Logs each difference once, and changes nothing.
-
-    A limit that a deployment has removed from the code looks the same as one that an operator has set on purpose.
-    """
+    """Logs each difference once, and changes nothing."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._logged: dict[tuple[str, str], Any] = {}
 
-    def check(self, consumer: Consumer, stored: QueueOptions, *, was_configured: bool) -> None:
-        """Compare a queue's options. `was_configured` is whether the worker stored its own before these were read."""
+    def check(self, consumer: Consumer, stored: QueueOptions, explained: set[str], *, was_configured: bool) -> None:
+        """Compare a queue's options, apart from `explained`.
+
+        `was_configured` is whether the worker stored its own before these were read.
+        """
         declared = consumer.config.mutable_options
         # Until the worker has stored its declared options at start-up, a difference in them is not drift.
-        ignored = set() if was_configured else set(declared)
+        ignored = explained | set(() if was_configured else declared)
         if stored.ordered:
             ignored.add("max_running_per_group")  # It is always 1.
         if "on_dead" not in declared:

@@ -171,6 +171,7 @@ function lifecycle.redrive(queue, job, to_tail, run_at)
     local is_key_taken = holder_id and holder_id ~= old_id
     lifecycle.unarchive(queue, job)
     db.write('HDEL', queue.keys.details, job.ref .. 'progress')
+    checkpoints.release_group(queue, job)
     if to_tail then
         assign_new_id(queue, job)
     end
@@ -186,7 +187,7 @@ function lifecycle.redrive(queue, job, to_tail, run_at)
     return {job.id, old_id, job.group, job.group and pauses.is_paused(queue, job.group), key, is_key_taken}
 end
 
--- Request: ids, times (one for each ID, or none), to_tail
+-- Request: ids, times (one for each ID, or none), to_tail, can_reach_batches (false in another cluster slot)
 function api.redrive(queue, request)
     timers.run(queue)
     local selected, rows = jobs.load_many(queue, util.map(request.ids, util.to_ref)), {}
@@ -200,7 +201,11 @@ function api.redrive(queue, request)
     end
     for i, job in ipairs(selected) do
         if job and jobs.is_dead(job) then
+            local old_id = job.id
             rows[#rows + 1] = lifecycle.redrive(queue, job, request.to_tail, request.times[i] or now)
+            if request.to_tail and request.can_reach_batches then
+                batches.on_renumbered(job, old_id)
+            end
         end
     end
     return rows

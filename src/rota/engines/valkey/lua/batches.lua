@@ -96,6 +96,16 @@ function batches.on_redriven(job)
     end
 end
 
+-- If a job that got a new ID is a callback, lets its batch follow it. Headers may be any text, so they are not parsed.
+function batches.on_renumbered(job, old_id)
+    local id = job.options.encoded:match('"' .. BATCH_HEADER:gsub('%p', '%%%0') .. '": ?"(%d+)"')
+    local batch = id and batches.get(tonumber(id))
+    if batch and batch.callback_id == old_id then
+        batch.callback_id = job.id
+        update(batch)
+    end
+end
+
 -- Records that "count" members like this one were deleted, and so can no longer succeed.
 function batches.on_deleted(job, count)
     local batch = job.state ~= DONE and batches.get(job.options.batch)
@@ -167,14 +177,21 @@ function api.cancel_batch(_, request)
     return #pending
 end
 
--- Deletes old batches. Returns the time, whether more are due, and whether any batch is left.
--- Request: retention
+-- Deletes the old batches whose callback is done or gone, and looks at the others again after an interval. Returns the
+-- time, whether more are due, and whether any batch is left.
+-- Request: retention, interval
 function api.prune_batches(_, request)
     local refs = db.pop_by_score(db.store_key('finished_batches'), '-inf', now - request.retention, SCAN_LIMIT)
     for _, ref in ipairs(refs) do
-        release_dead_members(batches.get(util.to_id(ref)))
-        db.write('HDEL', db.store_key('batches'), ref)
-        db.write('ZREM', db.store_key('batch_ids'), ref)
+        local batch = batches.get(util.to_id(ref))
+        local callback = batch.callback_id and jobs.find(queues.open(batch.callback_prefix), batch.callback_id)
+        if callback and callback.state ~= DONE then
+            db.write('ZADD', db.store_key('finished_batches'), now - request.retention + request.interval, ref)
+        else
+            release_dead_members(batch)
+            db.write('HDEL', db.store_key('batches'), ref)
+            db.write('ZREM', db.store_key('batch_ids'), ref)
+        end
     end
     return {now, #refs == SCAN_LIMIT, db.exists(db.store_key('batches'))}
 end

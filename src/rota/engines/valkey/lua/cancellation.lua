@@ -1,8 +1,11 @@
 -- Deleting a job, or asking it to stop.
 
+-- Mirrors rota.model.rules.
+local CANCELLED_EARLY = 'cancelled before it was due, and kept for its signals: redrive it to run its cleanup'
+
 -- Returns what cancelling does to a job, or false if it stays finished. This mirrors rules.cancel_action.
 -- "staged" has what the calling transaction has done to the job and not committed yet:
--- {state? ('pending' or 'dead'), deadline?, has_started, has_cancel_request}.
+-- {state? ('pending' or 'dead'), run_at?, deadline?, has_started, has_cancel_request}.
 local function decide(queue, job, force, is_child, staged)
     if not job or job.state == DONE then
         return false
@@ -18,6 +21,10 @@ local function decide(queue, job, force, is_child, staged)
         return 'delete'
     elseif has_cancel_request then
         return 'keep'
+    elseif (staged.run_at or job.run_at) > now and job.attempts == 0 and job.releases == 0
+        and not jobs.get_detail(queue, job, 'error')
+    then
+        return 'dead_letter'
     end
     return is_running and 'notify' or 'restart'
 end
@@ -45,6 +52,10 @@ local function apply(queue, job, action)
     elseif action == 'redrive' then
         checkpoints.put_cancel_request(queue, job)
         lifecycle.redrive(queue, job, false, now)
+    elseif action == 'dead_letter' then
+        checkpoints.put_cancel_request(queue, job)
+        queues.wake_idle_workers(queue)
+        lifecycle.dead_letter(queue, job, FAILED, CANCELLED_EARLY)
     elseif action == 'notify' then
         checkpoints.put_cancel_request(queue, job, true)
         remove_expiry(queue, job)
@@ -53,6 +64,9 @@ local function apply(queue, job, action)
     elseif action == 'restart' then
         checkpoints.put_cancel_request(queue, job)
         lifecycle.detach(queue, job)
+        if jobs.is_expired(job) then
+            checkpoints.release_group(queue, job)
+        end
         remove_expiry(queue, job)
         db.write('ZREM', queue.keys.retrying, job.ref)
         job.state, job.worker, job.attempts, job.run_at = PENDING, '', 0, math.min(job.run_at, now)
@@ -101,12 +115,17 @@ function api.cancel_children(queue, request)
     for i, job in ipairs(members) do
         if actions[i] == 'delete' then
             unstarted[#unstarted + 1] = job
-        elseif actions[i] then
+        elseif actions[i] and actions[i] ~= 'dead_letter' then
             apply(queue, job, actions[i])
             live[#live + 1] = job.id
         end
     end
     -- Last, so that the batch does not finish before its dead members are redriven.
+    for i, job in ipairs(members) do
+        if actions[i] == 'dead_letter' then
+            apply(queue, job, actions[i])
+        end
+    end
     lifecycle.delete_members(queue, unstarted)
     return {live, #members == SCAN_LIMIT and members[#members].id}
 end

@@ -10,6 +10,7 @@
 --   head      summary of the next job, or false
 --   entry     the head's entry in the ready set, or false while a pause, delay or rate limit holds it back
 --   history   {priority, time, token} of the last claim at each priority, newest first
+--   holder    ID of a workflow that must be the next head although it waits in the backlog, or nil
 
 -- A summary has what is needed to schedule a job without loading it: ID, priority, run_at and enqueued_at.
 local SUMMARY, SUMMARY_SIZE = '>I7ii8i8', 27
@@ -35,8 +36,8 @@ function groups.load(queue, name)
     local group = {name = name, record = record, size = 0, running = 0, waiting = 0, priority = 0, head = false,
         entry = false, history = {}}
     if record then
-        group.size, group.running, group.waiting, group.priority, group.head, group.entry, group.history =
-            cmsgpack.unpack(record)
+        group.size, group.running, group.waiting, group.priority, group.head, group.entry, group.history,
+            group.holder = cmsgpack.unpack(record)
         group.head = group.head and decode_summary(group.head)
     end
     queue.groups[name] = group
@@ -46,7 +47,7 @@ end
 function groups.save_all(queue)
     for name, group in pairs(queue.groups) do
         local record = group.size > 0 and cmsgpack.pack(group.size, group.running, group.waiting, group.priority,
-            group.head and encode_summary(group.head), group.entry, group.history)
+            group.head and encode_summary(group.head), group.entry, group.history, group.holder)
         if record and record ~= group.record then
             db.write('HSET', queue.keys.groups, name, record)
             if not group.record then
@@ -180,6 +181,11 @@ local function precedes(queue, job, other)
     return job.id < other.id
 end
 
+-- Returns whether a job is a started workflow, which goes before the lower IDs of its ordered group.
+local function holds_group(queue, job)
+    return queue.config.ordered and checkpoints.holds_group(queue, job)
+end
+
 local function push_backlog(queue, group, job)
     db.write('ZADD', queue.keys.backlog, '0', backlog_member(queue, group, job))
     group.waiting = group.waiting + 1
@@ -187,6 +193,10 @@ end
 
 -- Returns the summary of the group's first job in the backlog and its member, or nothing.
 function groups.peek_backlog(queue, group)
+    local holder = group.holder and jobs.find(queue, group.holder)
+    if holder then
+        return decode_summary(encode_summary(holder)), backlog_member(queue, group, holder)
+    end
     -- A dry run removes nothing, so it has to skip the members that it has popped.
     local after = context.is_dry_run and group.last_popped or group.name .. '\0'
     local member = db.call('ZRANGEBYLEX', queue.keys.backlog, '(' .. after, '(' .. group.name .. '\1', 'LIMIT', 0, 1)[1]
@@ -230,6 +240,9 @@ end
 function groups.demote_head(queue, group)
     if group.head then
         groups.withdraw_head(queue, group)
+        if queue.config.ordered and holds_group(queue, jobs.find(queue, group.head.id)) then
+            group.holder = group.head.id
+        end
         push_backlog(queue, group, group.head)
         group.head = false
     end
@@ -241,23 +254,26 @@ function groups.advance(queue, group)
         local head, member = groups.peek_backlog(queue, group)
         db.write('ZREM', queue.keys.backlog, member)
         group.head, group.waiting, group.last_popped = head, group.waiting - 1, context.is_dry_run and member
+        group.holder = nil
         groups.offer_head(queue, group)
     end
 end
 
 -- Adds a job as the head or to the backlog. Call advance() afterwards.
 function groups.add(queue, group, job)
-    local is_next
+    local is_holder, is_next = holds_group(queue, job), nil
     if group.head then
-        is_next = precedes(queue, job, group.head)
+        is_next = is_holder or precedes(queue, job, group.head)
+            and not (queue.config.ordered and holds_group(queue, jobs.find(queue, group.head.id)))
     else
-        is_next = group.waiting == 0 and groups.has_free_slot(queue, group)
+        is_next = (is_holder or group.waiting == 0) and groups.has_free_slot(queue, group)
     end
     if is_next then
         groups.demote_head(queue, group)
         group.head = {id = job.id, priority = job.priority, run_at = job.run_at, enqueued_at = job.enqueued_at}
         groups.offer_head(queue, group)
     else
+        group.holder = is_holder and job.id or group.holder
         push_backlog(queue, group, job)
     end
 end
@@ -269,7 +285,30 @@ function groups.remove(queue, group, job)
         group.head = false
     else
         group.waiting = group.waiting - db.call('ZREM', queue.keys.backlog, backlog_member(queue, group, job))
+        group.holder = group.holder ~= job.id and group.holder or nil
     end
+end
+
+-- Returns whether a replacement in a job's place would overtake a later job of its ordered group.
+function groups.is_followed(queue, job)
+    local group = groups.load(queue, job.group)
+    local function is_later(other)
+        return other.id > job.id and enqueue.is_waiting(other) and not holds_group(queue, other)
+    end
+    -- A locked job is in neither the backlog nor the head. If the job itself is locked, a later one may be the head.
+    for _, other in ipairs(group.running > 0 and locks.list_jobs(queue, group.name) or {}) do
+        if is_later(other) then
+            return true
+        end
+    end
+    if group.head and is_later(jobs.find(queue, group.head.id)) then
+        return true
+    end
+    local member = backlog_member(queue, group, job)
+    repeat
+        member = db.call('ZRANGEBYLEX', queue.keys.backlog, '(' .. member, '(' .. group.name .. '\1', 'LIMIT', 0, 1)[1]
+    until not member or is_later(jobs.find(queue, decode_summary(member:sub(-SUMMARY_SIZE)).id))
+    return member ~= nil
 end
 
 -- Chooses and positions the head again, after the options or the group's history have changed.

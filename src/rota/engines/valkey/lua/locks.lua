@@ -24,6 +24,14 @@ function locks.hold(queue, name)
     return name
 end
 
+-- Keeps the cache of list_jobs() current, so that a call reads the locks at most once.
+local function remember(queue, job)
+    local by_group = queue.locked_jobs
+    if by_group and job and job.group then
+        by_group[job.group] = util.extend(by_group[job.group] or {}, {job})
+    end
+end
+
 -- A locked live job counts as running, and its lease does not expire.
 function locks.lock_job(queue, job)
     if job.state == PARKED or jobs.is_live(job) and not job.holds_slot then
@@ -34,6 +42,7 @@ function locks.lock_job(queue, job)
         db.write('ZADD', queue.keys.leases, NEVER, job.ref)
     end
     job.is_locked = true
+    remember(queue, job)
     jobs.save(queue, job)
     return locks.hold(queue, job_lock(job))
 end
@@ -86,6 +95,20 @@ function locks.release_expired(queue)
     for _, member in ipairs(locks.list_expired(queue)) do
         locks.release(queue, member)
     end
+end
+
+-- Returns the locked jobs of a group.
+function locks.list_jobs(queue, group_name)
+    if not queue.locked_jobs then
+        queue.locked_jobs = {}
+        for _, member in ipairs(db.call('ZRANGE', queue.keys.locks, '0', '-1')) do
+            local id = member:match('^%x+:job:(%d+)$')
+            if id then
+                remember(queue, jobs.find(queue, tonumber(id)))
+            end
+        end
+    end
+    return queue.locked_jobs[group_name] or {}
 end
 
 -- Returns the transaction that has locked a job.

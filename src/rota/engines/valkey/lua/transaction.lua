@@ -35,10 +35,16 @@ local function reserve_key(queue, key)
     if not holder then
         return {false, locks.lock_key(queue, key)}
     end
-    return {holder, enqueue.is_waiting(job) and locks.lock_job(queue, job)}
+    if not enqueue.is_waiting(job) then
+        return {holder, false}
+    elseif queue.config.ordered and job.group then
+        util.extend(holder, util.named_reply({ordered_group = job.group, is_followed = groups.is_followed(queue, job)}))
+    end
+    return {holder, locks.lock_job(queue, job)}
 end
 
--- Allocates IDs and reserves unique keys. Returns the time, the first ID, the step between IDs, and each key's state.
+-- Allocates IDs and reserves unique keys. Returns the time, whether the queue is ordered, the first ID, the step between
+-- IDs, and each key's state.
 -- Request: count, keys, has_ungrouped_jobs
 function api.prepare_enqueue(queue, request)
     if not queue.exists then
@@ -56,7 +62,8 @@ function api.prepare_enqueue(queue, request)
         end
     end
     local first_id, step = queues.allocate_ids(queue, request.count)
-    return {'ok', {now, first_id, step, util.map(request.keys, function(key) return reserve_key(queue, key) end)}}
+    local keys = util.map(request.keys, function(key) return reserve_key(queue, key) end)
+    return {'ok', {now, queue.config.ordered or false, first_id, step, keys}}
 end
 
 -- Request: names
@@ -92,6 +99,9 @@ end
 local APPLY = {}
 
 function APPLY.enqueue(queue, entry)
+    if entry.displaces then
+        enqueue.give_up_key(queue, jobs.find(queue, entry.displaces))
+    end
     enqueue.insert(queue, entry.spec, entry.id, util.attachment(entry.spec.payload))
 end
 

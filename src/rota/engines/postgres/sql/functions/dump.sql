@@ -85,6 +85,8 @@ BEGIN
         SELECT DISTINCT queue, job_id FROM inserted
     LOOP
         PERFORM _mark_checkpointed(v_job.queue, v_job.job_id);
+        UPDATE jobs j SET sort_key = _group_order(j, (_queue_options(queue)).ordered)
+        WHERE queue = v_job.queue AND id = v_job.job_id AND stage = 'blocked' AND _holds_group(queue, id);
         IF NOT EXISTS (SELECT FROM all_jobs WHERE queue = v_job.queue AND id = v_job.job_id) THEN
             INSERT INTO orphans VALUES (v_job.queue, v_job.job_id) ON CONFLICT DO NOTHING;
         END IF;

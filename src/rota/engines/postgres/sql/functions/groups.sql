@@ -62,9 +62,23 @@ END $$;
 
 -- Order
 
+-- Whether a job is a workflow that stays the head of its ordered group, even ahead of lower IDs.
+CREATE OR REPLACE FUNCTION _holds_group(p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN _get_checkpoint(p_queue, p_id, {STARTED}) IS NOT DISTINCT FROM {HOLDS_GROUP};
+END $$;
+
+-- Makes such a workflow wait for its turn again, from when it is next requeued.
+CREATE OR REPLACE FUNCTION _release_group(p_queue text, p_id bigint) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE checkpoints SET value = {NO_VALUE}
+    WHERE job_id = p_id AND queue = p_queue AND name = {STARTED} AND value = {HOLDS_GROUP};
+END $$;
+
 -- A job's position within its group.
-CREATE OR REPLACE FUNCTION _group_order(j jobs, p_ordered boolean) RETURNS numeric LANGUAGE sql IMMUTABLE AS $$
-    SELECT _waiting_key('blocked', p_ordered, j.priority, j.run_at, j.id)
+CREATE OR REPLACE FUNCTION _group_order(j jobs, p_ordered boolean) RETURNS numeric LANGUAGE sql STABLE AS $$
+    SELECT CASE WHEN p_ordered AND j.has_checkpoints AND _holds_group(j.queue, j.id) THEN 0
+        ELSE _waiting_key('blocked', p_ordered, j.priority, j.run_at, j.id) END
 $$;
 
 -- A head's position in the queue. Each claim sends the group to the back of that priority. A transport ignores time:

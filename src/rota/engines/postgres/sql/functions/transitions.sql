@@ -30,8 +30,9 @@ DECLARE
     v_ordered boolean := (_queue_options(p_queue)).ordered;
 BEGIN
     WITH requeued AS (
-        UPDATE jobs SET (stage, sort_key) = (
-            SELECT new_stage, _waiting_key(new_stage, v_ordered, priority, run_at, id)
+        UPDATE jobs j SET (stage, sort_key) = (
+            SELECT new_stage, CASE new_stage WHEN 'blocked' THEN _group_order(j, v_ordered)
+                ELSE _waiting_key(new_stage, v_ordered, priority, run_at, id) END
             FROM _waiting_stage(p_now, v_ordered, "group", run_at, enqueued_at, expires_at) AS new_stage)
         WHERE ctid = ANY (ARRAY(SELECT row_id FROM unnest(p_ids) AS job_id, _job_row(p_queue, job_id)))
         RETURNING group_key, stage, sort_key

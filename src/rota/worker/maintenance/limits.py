@@ -1,0 +1,87 @@
+"""Removes the queue limits that were deleted from the code."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from rota.engines.protocol import Engine
+from rota.model import declared_limits, rules
+from rota.model.declared_limits import REMOVED, Entries
+from rota.model.rows import GroupRow, QueueOptions
+from rota.worker.consumer import Consumer
+from rota.worker.observability.logs import INFO, log
+
+_DEFAULTS = QueueOptions()._asdict()
+
+
+class DeclaredLimits:
+    """Records the limits that this worker's code declares, and removes recorded ones that no live worker declares.
+
+    A limit without a record, or with another value than the recorded one, is an operator's and stays. An instance reads
+    the record at most once, so use a new one for each round of checks.
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._record = engine.queue(rules.BINDINGS_QUEUE, {}).for_worker()
+        self._entries: Entries | None = None
+        self._workers: list[dict[str, Any]] | None = None
+
+    def start(self, consumer: Consumer) -> None:
+        """Record a queue's declared limits, which have just been stored, and remove those that are gone."""
+        declared = limits_of(consumer)
+        for option, value in declared.items():
+            self._write(consumer.name, option, declared_limits.encode(value))
+        undeclared = [option for option in declared_limits.OPTIONS if option not in declared]
+        if any(self._read(consumer.name, option) not in (None, REMOVED) for option in undeclared):
+            self.reconcile(consumer, consumer.engine.options())
+
+    def reconcile(self, consumer: Consumer, stored: QueueOptions) -> set[str]:
+        """Bring a queue's limits in line with the live workers. Return the options whose difference that explains."""
+        declared, explained = limits_of(consumer), set()
+        for option in declared_limits.OPTIONS:
+            value, is_implied = getattr(stored, option), stored.ordered and option == "max_running_per_group"
+            if is_implied or value == declared.get(option, _DEFAULTS[option]):
+                continue
+            entry = self._read(consumer.name, option)
+            if option not in declared and entry == declared_limits.encode(value):
+                if not self._is_declared_elsewhere(consumer.name, option):
+                    consumer.engine.configure({option: None})
+                    self._write(consumer.name, option, REMOVED)
+                    log(INFO, "queue_limit_removed", queue=consumer.name, option=option, old=value)
+                explained.add(option)
+            elif entry == REMOVED and value == _DEFAULTS[option]:
+                # Another worker did not see this one, because it was just starting or had stalled.
+                consumer.engine.configure({option: declared[option]})
+                self._write(consumer.name, option, declared_limits.encode(declared[option]))
+                explained.add(option)
+        return explained
+
+    def _is_declared_elsewhere(self, queue: str, option: str) -> bool:
+        if self._workers is None:
+            now, rows = self._engine.monitoring.workers()
+            self._workers = [json.loads(row.about) for row in rows if now - row.seen_at <= rules.LOST_AFTER]
+        # A worker of an older release does not say what it declares.
+        return any(
+            "limits" not in about or option in about["limits"].get(queue, ())
+            for about in self._workers
+            if queue in about["queues"]
+        )
+
+    def _read(self, queue: str, option: str) -> str | None:
+        if self._entries is None:
+            groups: list[GroupRow] = []
+            while page := self._record.groups(rules.CHUNK_SIZE, groups[-1].name if groups else None):
+                groups += page
+            self._entries = declared_limits.parse(groups)
+        return self._entries.get((queue, option))
+
+    def _write(self, queue: str, option: str, entry: str) -> None:
+        self._record.pause(declared_limits.group_name(queue, option), entry, None)
+
+
+def limits_of(consumer: Consumer) -> dict[str, Any]:
+    """Return the limits that the worker's code declares for a queue."""
+    declared = consumer.config.mutable_options
+    return {option: declared[option] for option in declared_limits.OPTIONS if option in declared}
