@@ -18,6 +18,7 @@ from typing import Any
 
 from rota.tasks.resources import Resource, aopen_resources, open_resources
 from rota.tasks.transaction_guard import TransactionGuard, roll_back
+from rota.utils.django import asgiref_internals
 from rota.utils.django.cursors import close_cursors, track_cursors, tracked_cursors
 from rota.utils.django.project import is_set_up
 
@@ -88,9 +89,8 @@ async def _manage_connections_async() -> AsyncIterator[None]:
     track_cursors()
     asgiref = sys.modules["asgiref.sync"]
     # Under `sync_to_async(app.drain)`, asgiref would submit ORM calls to the thread that runs this event loop.
-    executor = getattr(asgiref.AsyncToSync.executors, "current", None)
-    if getattr(executor, "_work_thread", None) is threading.current_thread():
-        asgiref.AsyncToSync.executors.current = None
+    if (executor := asgiref_internals.waiting_executor()) and asgiref_internals.is_own_thread(executor):
+        asgiref_internals.forget_waiting_executor()
     async with asgiref.ThreadSensitiveContext() as context:
         try:
             yield
@@ -126,7 +126,7 @@ async def _clean_up_thread(context: Any, error: BaseException | None) -> None:
             sys.modules["django.db"].connections.close_all()
 
     asgiref = sys.modules["asgiref.sync"]
-    if executor := asgiref.SyncToAsync.context_to_thread_executor.get(context):
+    if executor := asgiref_internals.context_executor(context):
         # Name the thread, because under `async_to_sync`, asgiref would choose the caller's, such as a test's.
         await asgiref.sync_to_async(clean_up, thread_sensitive=False, executor=executor)()
 

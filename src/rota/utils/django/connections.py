@@ -7,10 +7,19 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
 
+from rota.utils.django import asgiref_internals, django_internals
 from rota.utils.django.cursors import close_ended_cursors
 
 # Depths, rather than the blocks themselves, because every call of an `@atomic` function enters the same object.
 _depths_before_job: ContextVar[dict[Any, int]] = ContextVar("rota_atomic_depths_before_job")
+
+
+def thread_connections() -> list[Any]:
+    """Return the connections that the calling thread has used."""
+    if db := sys.modules.get("django.db"):
+        with suppress(Exception):  # Django has no settings, or another thread is still importing it.
+            return list(db.connections.all(initialized_only=True))
+    return []
 
 
 def close_connections() -> None:
@@ -25,14 +34,16 @@ def release_connections() -> None:
 
     Call this before waiting for other threads. If the waiting threads held the whole pool, those could never finish.
     """
-    if db := sys.modules.get("django.db"):
-        with suppress(Exception):
-            close_ended_cursors()
-            for connection in db.connections.all(initialized_only=True):
-                if connection.connection is None or connection.in_atomic_block or not connection.get_autocommit():
-                    continue
-                if getattr(connection, "pool", None) or (connection.errors_occurred and not connection.is_usable()):
-                    connection.close()
+    with suppress(Exception):
+        close_ended_cursors()
+    for connection in thread_connections():
+        if connection.connection is None or connection.in_atomic_block:
+            continue
+        is_suspect = django_internals.has_had_errors(connection)
+        with suppress(Exception):  # The database may be down, or a test may forbid access to it.
+            is_spare = getattr(connection, "pool", None) or (is_suspect and not connection.is_usable())
+            if is_spare and connection.get_autocommit():
+                connection.close()
 
 
 def remember_atomic_blocks() -> None:
@@ -47,8 +58,10 @@ def remember_atomic_blocks() -> None:
         # Under `async_to_sync`, a job's `sync_to_async` calls go to the thread that is waiting there, which may have
         # blocks open too. That thread takes calls in order, so it runs this one before any of the job's. Waiting for it
         # could deadlock, because the thread may be busy waiting for the job.
-        with suppress(Exception):  # Usually there is no such thread, or it is this one.
-            sys.modules["asgiref.sync"].AsyncToSync.executors.current.submit(lambda: depths.update(atomic_depths()))
+        executor = asgiref_internals.waiting_executor()
+        if executor and not asgiref_internals.is_own_thread(executor):
+            with suppress(RuntimeError):  # That thread has stopped waiting.
+                executor.submit(lambda: depths.update(atomic_depths()))
 
 
 def find_job_atomic_block() -> str | None:
@@ -59,15 +72,15 @@ def find_job_atomic_block() -> str | None:
 
 def own_atomic_blocks(connection: Any) -> list[Any]:
     """Return a connection's open `atomic` blocks, without those of a `TestCase`."""
-    return [block for block in connection.atomic_blocks if not getattr(block, "_from_testcase", False)]
+    blocks = django_internals.atomic_blocks(connection)
+    return [block for block in blocks if not django_internals.is_from_test_case(block)]
 
 
 def atomic_depths() -> dict[Any, int]:
     """Return how many `atomic` blocks the application has open on each connection."""
-    if db := sys.modules.get("django.db"):
-        with suppress(Exception):
-            return {each: len(own_atomic_blocks(each)) for each in db.connections.all(initialized_only=True)}
-    return {}
+    if "django.db" not in sys.modules:
+        return {}
+    return {each: len(own_atomic_blocks(each)) for each in thread_connections()}
 
 
 def atomic_blocks_since(depths: dict[Any, int]) -> list[Any]:

@@ -1,0 +1,56 @@
+"""The private names of asgiref that Rota depends on. A missing one raises `RuntimeError`."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from concurrent.futures import Executor
+from functools import partial
+from importlib import import_module
+from typing import Any
+
+from rota.utils.django import private_names
+
+_read = partial(private_names.read, "asgiref")
+
+
+def waiting_executor() -> Executor | None:
+    """Return the executor of the thread that waits for the caller in `async_to_sync`, if there is one.
+
+    asgiref sends the caller's `sync_to_async` calls there.
+    """
+    sync = _sync()
+    executor: Executor | None = getattr(_executors(), "current", None)
+    if executor is None:
+        private_names.check_used("asgiref", "current", sync.AsyncToSync.__call__, sync.SyncToAsync.__call__)
+    return executor
+
+
+def forget_waiting_executor() -> None:
+    """Stop sending the current context's `sync_to_async` calls to the thread that waits in `async_to_sync`."""
+    _executors().current = None
+
+
+def is_own_thread(executor: Executor) -> bool:
+    """Return whether a `waiting_executor` runs its calls in the calling thread."""
+    return _read(executor, "_work_thread") is threading.current_thread()
+
+
+def context_executor(context: Any) -> Executor | None:
+    """Return the executor of a `ThreadSensitiveContext`, if a `sync_to_async` call has started its thread."""
+    executors = _read(_sync().SyncToAsync, "context_to_thread_executor")
+    executor: Executor | None = executors.get(context)
+    return executor
+
+
+def waiting_executor_module() -> str | None:
+    """Return the name of the module whose frames run a `waiting_executor`'s calls, or None without asgiref."""
+    return _read(_sync(), "CurrentThreadExecutor").__module__ if "asgiref.sync" in sys.modules else None
+
+
+def _sync() -> Any:
+    return import_module("asgiref.sync")  # Unlike `sys.modules`, this waits if another thread is still importing it.
+
+
+def _executors() -> Any:
+    return _read(_sync().AsyncToSync, "executors")

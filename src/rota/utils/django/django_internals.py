@@ -1,0 +1,63 @@
+"""The private names of Django that Rota depends on. A missing one raises `RuntimeError`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from functools import partial
+from importlib import import_module
+from typing import Any
+
+from rota.utils.django import private_names
+
+CommitHook = tuple[set[str], Callable[[], object], bool]
+"""The savepoints that were open when a callback was registered, the callback, and whether it is `robust`."""
+
+_read = partial(private_names.read, "Django")
+
+
+def is_test_run() -> bool:
+    """Return whether a test runner is active."""
+    if (utils := sys.modules.get("django.test.utils")) is None:
+        return False
+    if hasattr(getattr(utils, "_TestState", None), "saved_data"):
+        return True
+    # Every test run has the documented `mail.outbox`, but an email backend also creates it. So either this is no test
+    # run, or Django has renamed what we look for.
+    if hasattr(sys.modules.get("django.core.mail"), "outbox"):
+        utils = import_module("django.test.utils")  # Waits if another thread is still importing it.
+        _read(utils, "_TestState")
+        private_names.check_used("Django", "saved_data", utils.setup_test_environment, utils.teardown_test_environment)
+    return False
+
+
+def atomic_blocks(connection: Any) -> list[Any]:
+    """Return a connection's open `atomic` blocks, outermost first."""
+    blocks: list[Any] = _read(connection, "atomic_blocks")
+    return blocks
+
+
+def is_from_test_case(block: Any) -> bool:
+    """Return whether a `TestCase` has opened this `atomic` block around its tests."""
+    return bool(_read(block, "_from_testcase"))
+
+
+def has_savepoint(block: Any) -> bool:
+    """Return the `savepoint` argument of an `atomic` block."""
+    return bool(_read(block, "savepoint"))
+
+
+def commits_on_exit(connection: Any) -> bool:
+    """Return whether the outermost `atomic` block commits, which it does not if autocommit was already off."""
+    return bool(_read(connection, "commit_on_exit"))
+
+
+def has_had_errors(connection: Any) -> bool:
+    """Return whether a query has failed in a way that may have broken the connection."""
+    return bool(_read(connection, "errors_occurred"))
+
+
+def commit_hooks(connection: Any) -> list[CommitHook]:
+    """Return Django's own list of the hooks that wait for a connection's commit."""
+    hooks: list[CommitHook] = _read(connection, "run_on_commit")
+    return hooks
