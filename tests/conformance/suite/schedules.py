@@ -144,7 +144,7 @@ def test_intervals_are_anchored_to_the_first_put(store: Any, clock: ManualClock)
     clock.advance(100)
     store.schedules.put("poll", timedelta(seconds=60), MAIL)
     assert store.schedules.next("poll", 3) == [1120, 1180, 1240]
-    assert store.schedules.get("poll").next_at == 1120
+    assert store.schedules.get("poll").next_at == 1090  # The run that was due is still owed.
 
 
 def test_fire_times_stop_after_year_9999(store: Any, clock: ManualClock) -> None:
@@ -211,7 +211,7 @@ def test_put_is_idempotent(store: Any, clock: ManualClock) -> None:
 
 
 def test_updated_definition_applies_immediately(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
-    """If only the job changes, an overdue run still fires. Contract: S4."""
+    """An overdue run still fires, with the new job. Contract: S4."""
     store.schedules.put("digest", 60, JobSpec("old", queue="mail"))
     clock.set(1070)
     store.schedules.put("digest", 60, JobSpec("new", queue="mail"))
@@ -221,7 +221,7 @@ def test_updated_definition_applies_immediately(store: Any, queue: Any, clock: M
     clock.set(1130)
     store.schedules.put("digest", "0 * * * *", MAIL)
     tick()
-    assert claimed(queue) == []
+    assert claimed(queue) == [MAIL.payload]
     assert store.schedules.get("digest").next_at == 3600
 
 

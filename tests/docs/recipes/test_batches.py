@@ -7,7 +7,7 @@ import pytest
 from .helpers import DAY, Load
 
 
-def test_a_callback_that_outlives_its_batch_succeeds(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_late_callback_still_has_its_batch(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
     load("guides/batches.md", "# shop.py")
     shop = load("guides/batches.md", "def report", until="^rows =")
     with shop.app.testing() as jobs:
@@ -18,7 +18,7 @@ def test_a_callback_that_outlives_its_batch_succeeds(load: Load, capsys: pytest.
 
         assert shop.app.drain() == 1
 
-    assert "no longer stored" in capsys.readouterr().out
+    assert "0 of 1 failed" in capsys.readouterr().out
 
 
 def test_redriving_completes_a_batch_with_more_than_a_page_of_failures(

@@ -224,6 +224,7 @@ def settle_first(other: Any, thread: ThreadPoolExecutor) -> Callable[[], None]:
 def test_job_delayed_during_its_promotion_does_not_start_early(store: Any, settle_first: Callable[[], None]) -> None:
     """Contract: L5, Q15."""
     queue = store.queue("mail")
+    queue.cancel(queue.jobs()[3].id)  # Only a group's last job can be replaced.
     with store.transaction() as tx:
         queue.enqueue("later", group="ada", unique_key="second", delay=60, on_conflict="replace", tx=tx)
         settle_first()
