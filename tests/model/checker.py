@@ -146,7 +146,7 @@ def outcome(adapter: Adapter, step: Step) -> Any:
     try:
         return getattr(adapter, step.call)(*step.arguments, **step.options)
     except (DuplicateJob, LeaseLost, ValueError) as error:
-        return type(error).__name__
+        return "foreign key" if getattr(error, "is_foreign", False) else type(error).__name__
     except Difference:
         raise
     except Exception as error:

@@ -371,6 +371,20 @@ class ReplacementGoesToTheBack(Model):
         return result
 
 
+class KeyForgetsItsTask(Model):
+    """Q15"""
+
+    def is_foreign(self, new: NewJob) -> bool:
+        return super().is_foreign(new._replace(holder_names=None))
+
+
+class KeyForgetsItsGroup(Model):
+    """Q15"""
+
+    def is_foreign(self, new: NewJob) -> bool:
+        return super().is_foreign(new._replace(group=self.keys[new.unique_key][3]))
+
+
 class CancelEndsTheFirstDelay(Model):
     """F16"""
 

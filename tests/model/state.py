@@ -88,7 +88,8 @@ class QueueState:
         self.clock = clock
         self.table: dict[int, Job] = {}
         """All jobs by id, in any state."""
-        self.keys: dict[str, tuple[int, int | None]] = {}
+        self.keys: dict[str, tuple[int, int | None, str | None, str | None]] = {}
+        """The ID, the end of the period, the name and the group of each key's last holder."""
         """The holder of each unique key, and the end of its `unique_for` period (Q15)."""
         self.pauses: dict[str | None, Pause] = {}
         """By group. `None` is the whole queue."""

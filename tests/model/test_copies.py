@@ -88,3 +88,7 @@ def check_order_and_keys(checker: Checker, target: Engine) -> None:
     assert [job.id for job in queue.peek(1000)] == [ids[job.id] for job in model.peek(1000)], target.url
     for key in model.keys:
         assert queue.find_key(key) == ids.get(model.holder(key)), target.url
+    records, _ = target.transfer.dump("key", None, 1000)
+    for record in records:
+        if record.queue == queue.name:
+            assert (record.name, record.group) == model.keys[record.unique_key][2:], target.url

@@ -70,6 +70,9 @@ class DumpedKey(NamedTuple):
     unique_key: str
     job: int
     until: int | None
+    name: str | None = None
+    group: str | None = None
+    """The name and the group are the job's. Exports of format 2 have neither."""
 
 
 class DumpedRate(NamedTuple):

@@ -9,7 +9,7 @@ import json
 from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple, get_args
 
-from rota.model import cron, deferred
+from rota.model import cron, deferred, rules
 from rota.model.rows import NewJob, ScheduleRow
 from rota.serialization.codecs import JSON, decode_headers
 from rota.utils import units, validation
@@ -187,7 +187,7 @@ def resume(now: int, old: ScheduleRow | None) -> Change | None:
 
 def run_now(now: int, old: ScheduleRow | None) -> Change | None:
     """Enqueue a job without moving the next fire time."""
-    return None if old is None else Change(old, (read_spec(old).job_at(now),))
+    return None if old is None else Change(old, (rules.guard_key(read_spec(old).job_at(now)),))
 
 
 def delete(now: int, old: ScheduleRow | None) -> Change | None:

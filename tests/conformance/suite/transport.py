@@ -444,14 +444,13 @@ def test_attempts_are_those_of_the_producer_or_else_the_latest_stored(open_store
 
 
 def test_repeated_publish_is_dropped_while_its_key_is_held(store: Any, clock: ManualClock) -> None:
-    """Even in another group. Contract: Q15."""
+    """Contract: Q15."""
     transport = store.transport("events")
     deposit = partial(transport.publish, "a", "deposit", unique_key="deposit-7", unique_for=300)
 
     seq = deposit()
     assert (deposit(), consume(transport)) == (seq, ["a"])
     assert (deposit(), consume(transport)) == (seq, [])
-    assert (transport.publish("b", "deposit", unique_key="deposit-7"), consume(transport)) == (seq, [])
     clock.advance(300)
     assert deposit() > seq
 

@@ -312,3 +312,49 @@ def test_purging_a_finished_job_does_not_shorten_unique_for(queue: Any) -> None:
     assert queue.purge("dead") == 1
 
     assert queue.enqueue("again", unique_key="k") == job_id
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("is_finished", [False, True])
+@pytest.mark.parametrize("key", ["42", "0B9A3C1E-5D52-4E7B-9C41-2F6A8D7E1B30", "0b9a3c1e5d524e7b9c412f6a8d7e1b30"])
+def test_a_bare_id_is_not_shared_between_tasks(
+    store: Any, queue: Any, key: str, is_finished: bool, in_transaction: bool
+) -> None:
+    """Contract: Q15."""
+    job_id = queue.enqueue(1, name="invoice", unique_key=key, unique_for=60)
+    if is_finished:
+        queue.claim_one("worker").ack()
+
+    with store.transaction() if in_transaction else nullcontext() as tx:
+        with pytest.raises(DuplicateJob, match=f"as in 'welcome:{key}'") as refusal:
+            queue.enqueue(2, name="welcome", unique_key=key, tx=tx)
+        assert queue.enqueue(3, name="invoice", unique_key=key, tx=tx) == job_id
+
+    assert (refusal.value.job, refusal.value.is_foreign) == (job_id, True)
+    assert claimed(queue) == ([] if is_finished else [1])
+
+
+@pytest.mark.parametrize(("key", "name"), [("sync:42", "quick"), ("42 ", "quick"), ("42", None)])
+def test_other_keys_are_shared(queue: Any, key: str, name: str | None) -> None:
+    """Contract: Q15."""
+    first = queue.enqueue(1, name="full", unique_key=key)
+    assert queue.enqueue(2, name=name, unique_key=key) == first
+
+    queue.cancel(first)
+    second = queue.enqueue(3, name=name, unique_key=key)
+    assert queue.enqueue(4, name="full", unique_key=key) == second
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("is_finished", [False, True])
+def test_an_event_is_no_duplicate_of_another_groups(store: Any, is_finished: bool, in_transaction: bool) -> None:
+    """Contract: Q15."""
+    transport = store.transport("readings")
+    seq = transport.publish("kitchen", "21 C", unique_key="reading-1", unique_for=60)
+    if is_finished:
+        transport.ack(transport.claim("worker"))
+
+    with store.transaction() if in_transaction else nullcontext() as tx:
+        with pytest.raises(DuplicateJob, match="another task or group"):
+            transport.publish("cellar", "9 C", unique_key="reading-1", tx=tx)
+        assert transport.publish("kitchen", "21 C", unique_key="reading-1", tx=tx) == seq

@@ -110,6 +110,16 @@ def test_conflicts(store: rota.Store, db: psycopg.Connection[Any]) -> None:
     assert (job.payload, job.expires_at) == ({"new": True}, pytest.approx(job.run_at + 3_600, abs=1e-3))
 
 
+@pytest.mark.parametrize("key", ["42", "-1.5", "0b9a3c1e-5d52-4e7b-9c41-2f6a8d7e1b30"])
+def test_a_bare_id_is_not_shared_with_another_task(store: rota.Store, db: psycopg.Connection[Any], key: str) -> None:
+    store.queue().enqueue({}, name="another", unique_key=key)
+    shared = store.queue().enqueue({}, name="another", unique_key=f"sync:{key}")
+
+    assert enqueue(db, unique_key=f"sync:{key}") == shared
+    with pytest.raises(psycopg.errors.UniqueViolation, match="another task"):
+        enqueue(db, unique_key=key)
+
+
 def test_key_is_held_as_from_python(store: rota.Store, db: psycopg.Connection[Any]) -> None:
     def holds_key(call: Callable[..., object], source: str, options: dict[str, Any]) -> bool | None:
         try:

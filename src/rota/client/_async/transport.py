@@ -121,6 +121,7 @@ class AsyncStoredTransport(AsyncTransport[T]):
         Raises:
             PayloadError: If the event cannot be encoded or is too large.
             ValueError: If `unique_for` is given without a `unique_key`.
+            DuplicateJob: If an event of another group holds the key.
         """
         group = validation.name(group_id, "group_id")
         return await self._queue.enqueue(

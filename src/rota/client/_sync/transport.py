@@ -122,6 +122,7 @@ class StoredTransport(Transport[T]):
         Raises:
             PayloadError: If the event cannot be encoded or is too large.
             ValueError: If `unique_for` is given without a `unique_key`.
+            DuplicateJob: If an event of another group holds the key.
         """
         group = validation.name(group_id, "group_id")
         return self._queue.enqueue(

@@ -80,8 +80,8 @@ def _stage_key(writes: WriteSet, queue: QueueState, job: Job, key: str, *, is_re
         writes.versions[resource] = job
     elif is_redrive:
         with suppress(EngineBusy):  # A holder that another transaction has locked still has the key.
-            holder_id, _ = enqueue.find_holder(writes, queue, key)
-            if holder_id is None:
+            holder, _ = enqueue.find_holder(writes, queue, key)
+            if holder is None:
                 writes.versions[resource] = job
 
 

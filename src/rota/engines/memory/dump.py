@@ -120,12 +120,12 @@ def _dump_keys(store: StoreState) -> Iterator[DumpedKey]:
     for queue in store.queues.values():
         for key, holder in queue.unique_keys.items():
             if _is_live(queue, holder.job_id) or holder.is_retained(store.now):
-                yield DumpedKey(queue.name, key, holder.job_id, holder.until)
+                yield DumpedKey(queue.name, key, *holder)
 
 
 def _load_key(store: StoreState, dumped: DumpedKey) -> None:
     queue = store.queue(dumped.queue, create=True)
-    queue.unique_keys[dumped.unique_key] = KeyHolder(dumped.job, dumped.until)
+    queue.unique_keys[dumped.unique_key] = KeyHolder(dumped.job, dumped.until, dumped.name, dumped.group)
     if not _is_live(queue, dumped.job):
         queue.key_retention.push(dumped.unique_key, dumped.until or store.now)
 

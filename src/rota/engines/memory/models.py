@@ -78,6 +78,10 @@ class Job:
         index.push(self, key)
         self.indexes.append(index)
 
+    def as_key_holder(self) -> KeyHolder:
+        """Return what is stored with this job's unique key."""
+        return KeyHolder(self.id, self.key_until, self.name, self.group)
+
     def is_expired(self, now: int) -> bool:
         """Whether the job itself, as opposed to its lease, has expired."""
         return rules.is_expired(self.expires_at, now)
@@ -157,6 +161,8 @@ class KeyHolder(NamedTuple):
 
     job_id: int
     until: int | None
+    name: str | None
+    group: str | None
 
     def is_retained(self, now: int) -> bool:
         """Whether the `unique_for` period is still running."""

@@ -317,7 +317,7 @@ class QueueState:
     def acquire_key(self, job: Job) -> None:
         """Make a job the holder of its unique key."""
         if job.unique_key is not None:
-            self.unique_keys[job.unique_key] = KeyHolder(job.id, job.key_until)
+            self.unique_keys[job.unique_key] = job.as_key_holder()
             self.key_retention.discard(job.unique_key)
 
     def release_key(self, job: Job, at: int | None = None) -> None:

@@ -30,7 +30,7 @@ _PAGES: dict[DumpKind, tuple[tuple[Any, ...], str]] = {
     "key": (
         ("", ""),
         """SELECT k.queue, k.unique_key, k.queue, k.unique_key, job_id,
-            CASE WHEN j.id IS NULL THEN until ELSE key_until END
+            CASE WHEN j.id IS NULL THEN until ELSE key_until END, k.name, k."group"
         FROM {schema}.unique_keys k LEFT JOIN LATERAL (SELECT id, key_until FROM {schema}.jobs
             WHERE queue = k.queue AND id = job_id AND unique_key = k.unique_key OFFSET 0) j ON true
         WHERE (k.queue, k.unique_key) > (%s, %s) AND (j.id IS NOT NULL OR until > (SELECT now FROM clock))
@@ -56,8 +56,9 @@ _LOADS: dict[DumpKind, str] = {
     "job": f"SELECT {{schema}}.load_jobs(now, {JSON}) FROM clock",
     "checkpoint": f"SELECT {{schema}}.load_checkpoints({JSON})",
     "key": f"""INSERT INTO {{schema}}.unique_keys
-        SELECT queue, unique_key, job, coalesce(until, 0), 0 AS sweep_at
-        FROM json_to_recordset({JSON}) AS k (queue text, unique_key text, job bigint, until bigint)
+        SELECT queue, unique_key, job, coalesce(until, 0), 0 AS sweep_at, name, "group"
+        FROM json_to_recordset({JSON})
+            AS k (queue text, unique_key text, job bigint, until bigint, name text, "group" text)
         ON CONFLICT DO NOTHING""",
     "rate": f"SELECT {{schema}}.load_rates(now, {JSON}) FROM clock",
     "batch": f"SELECT {{schema}}.load_batches(now, {JSON}) FROM clock",

@@ -178,7 +178,7 @@ function lifecycle.redrive(queue, job, to_tail, run_at)
     if is_key_taken then
         job.unique_key = false
     elseif key then
-        unique.acquire(queue, key, job.id, job.key_until)
+        unique.acquire(queue, job)
     end
     job.state, job.attempts, job.run_at, job.expires_at = PENDING, 0, run_at, NEVER
     job.has_lost_lease = false

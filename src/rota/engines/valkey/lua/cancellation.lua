@@ -92,6 +92,8 @@ function api.prepare_cancel(queue, request)
     local key_state = key and util.named_reply({
         key = key,
         key_until = job.key_until,
+        name = job.options.name,
+        group = job.group,
         is_kept = (unique.get(queue, key) or {}).id == job.id,  -- True even if its hold on the key has ended.
         holder = unique.describe_holder(queue, key),
     })

@@ -51,7 +51,7 @@ function locks.lock_key(queue, key)
     -- A rollback restores the previous holder, which a cancellation may yet save from expiry.
     local record = unique.get(queue, key) or {}
     record.transaction = context.transaction
-    db.set_table(queue.keys.unique_keys, key, record)
+    unique.put(queue, key, record)
     return locks.hold(queue, 'key:' .. key)
 end
 
@@ -80,7 +80,8 @@ function locks.release(queue, member)
         local record = unique.get(queue, subject)
         local holder = record and record.id and jobs.find(queue, record.id)
         if holder and jobs.is_live(holder) then
-            unique.acquire(queue, subject, record.id, record.ends_at)
+            record.transaction = nil
+            unique.put(queue, subject, record)
         else
             db.write('HDEL', queue.keys.unique_keys, subject)
         end

@@ -43,8 +43,8 @@ local function reserve_key(queue, key)
     return {holder, locks.lock_job(queue, job)}
 end
 
--- Allocates IDs and reserves unique keys. Returns the time, whether the queue is ordered, the first ID, the step between
--- IDs, and each key's state.
+-- Allocates IDs and reserves unique keys. Returns the time, whether the queue is ordered, whether it is a transport, the
+-- first ID, the step between IDs, and each key's state.
 -- Request: count, keys, has_ungrouped_jobs
 function api.prepare_enqueue(queue, request)
     if not queue.exists then
@@ -63,7 +63,7 @@ function api.prepare_enqueue(queue, request)
     end
     local first_id, step = queues.allocate_ids(queue, request.count)
     local keys = util.map(request.keys, function(key) return reserve_key(queue, key) end)
-    return {'ok', {now, queue.config.ordered or false, first_id, step, keys}}
+    return {'ok', {now, queue.config.ordered or false, queue.config.transport or false, first_id, step, keys}}
 end
 
 -- Request: names
