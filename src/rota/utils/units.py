@@ -9,6 +9,8 @@ from __future__ import annotations
 import math
 from datetime import UTC, datetime, timedelta
 
+from rota.utils.postponed import Postponed
+
 MICROSECONDS = 1_000_000
 """The factor that converts seconds to microseconds."""
 SECOND = MICROSECONDS
@@ -79,6 +81,8 @@ def optional_seconds(microseconds: int | None) -> float | None:
 def integer(value: object, name: str, low: int | None = None, high: int | None = None) -> int:
     """Validate an integer against optional inclusive bounds. Booleans are rejected."""
     if isinstance(value, bool) or not isinstance(value, int):
+        if isinstance(value, Postponed):  # An ID from a call that waited for a commit.
+            return integer(value.resolve(), name, low, high)
         raise TypeError(f"{name} must be an int, got {value!r}")
     if (low is not None and value < low) or (high is not None and value > high):
         accepted = f"{low} or more" if high is None else f"{low} to {high}"

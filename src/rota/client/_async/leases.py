@@ -48,7 +48,7 @@ async def claim(
 
 
 async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Claim]:
-    context.session.check_open()
+    context.session.check_writable()
     result = await runtime.claim(context, request)
     if result.dead_ids:
         context.session.notifier.wake(*result.dead_ids)

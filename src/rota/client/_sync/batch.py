@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from rota.client import conversions
 from rota.client._sync import runtime, workflows
+from rota.client.ambient import BULK_DELETE, Ambient
 from rota.client.await_guard import AwaitGuard
 from rota.client.context import QueueContext
 from rota.client.session import Session
@@ -25,8 +26,9 @@ class Batch(AwaitGuard):
 
     _advice = "the batch is already stored and is not awaitable: with asyncio, use app.astart_batch or rota.aopen"
 
-    def __init__(self, session: Session, id: int, queue: str, name: str | None) -> None:
+    def __init__(self, session: Session, id: int, queue: str, name: str | None, ambient: Ambient | None = None) -> None:
         self._session = session
+        self._ambient = ambient
         self.id = id
         self.queue = queue
         self.name = name
@@ -53,12 +55,16 @@ class Batch(AwaitGuard):
         Returns:
             The number of jobs deleted.
         """
-        scope = self._session.autocommit()
-        deleted = runtime.call(scope.runner, self._session.engine.batches.cancel, self.id)
-        scope.wake(queue_address(self.queue))
-        workflows.delete_descendants(QueueContext(self._session, self.queue), "cancel")
-        return deleted
+        return runtime.write(self._ambient, BULK_DELETE, _cancel, self._session, self.id, self.queue)
 
     def __repr__(self) -> str:
         name = "" if self.name is None else f" {self.name!r}"
         return f"<{type(self).__name__} {self.id}{name} of queue {self.queue!r}>"
+
+
+def _cancel(session: Session, batch_id: int, queue: str, tx: None) -> int:
+    scope = session.autocommit()
+    deleted = runtime.call(scope.runner, session.engine.batches.cancel, batch_id)
+    scope.wake(queue_address(queue))
+    workflows.delete_descendants(QueueContext(session, queue), "cancel")
+    return deleted

@@ -43,6 +43,18 @@ def context_executor(context: Any) -> Executor | None:
     return executor
 
 
+def is_context_thread() -> bool:
+    """Return whether `sync_to_async` would wait forever, because it sends calls to the thread of the caller's loop.
+
+    That happens if a sync view calls `asyncio.run` under ASGI.
+    """
+    context = _read(_sync().SyncToAsync, "thread_sensitive_context").get(None)
+    if context is None or waiting_executor() is not None or (executor := context_executor(context)) is None:
+        return False
+    # An executor lists a thread only after starting it, so go by the name.
+    return threading.current_thread().name.startswith(f"{_read(executor, '_thread_name_prefix')}_")
+
+
 def waiting_executor_module() -> str | None:
     """Return the name of the module whose frames run a `waiting_executor`'s calls, or None without asgiref."""
     return _read(_sync(), "CurrentThreadExecutor").__module__ if "asgiref.sync" in sys.modules else None

@@ -61,3 +61,31 @@ def commit_hooks(connection: Any) -> list[CommitHook]:
     """Return Django's own list of the hooks that wait for a connection's commit."""
     hooks: list[CommitHook] = _read(connection, "run_on_commit")
     return hooks
+
+
+def savepoint_ids(connection: Any) -> list[str | None]:
+    """Return the savepoint of each open `atomic` block that is inside a transaction, outermost first."""
+    ids: list[str | None] = _read(connection, "savepoint_ids")
+    return ids
+
+
+def take_commit_hooks(connection: Any) -> list[CommitHook]:
+    """Remove and return the hooks of a connection that has just committed."""
+    _read(connection, "validate_no_atomic_block")()
+    hooks, connection.run_on_commit = commit_hooks(connection), []
+    return hooks
+
+
+def run_commit_hook(connection: Any, hook: CommitHook) -> None:
+    """Have Django run one hook, which logs the error of a `robust` one."""
+    connection.run_on_commit = [hook]
+    _read(type(connection), "run_and_clear_commit_hooks")(connection)
+
+
+def replace_hook_runner(connection: Any, run: Callable[[Any], None]) -> None:
+    """Make a connection call `run(connection)` after each commit, instead of running its hooks."""
+    if "run_and_clear_commit_hooks" not in vars(connection):
+        # Check what the replacement needs now, while the transaction can still roll back.
+        for name in ("run_on_commit", "validate_no_atomic_block", "run_and_clear_commit_hooks"):
+            _read(connection, name)
+        connection.run_and_clear_commit_hooks = partial(run, connection)
