@@ -198,3 +198,22 @@ def test_a_connection_that_does_not_know_the_exchange_can_unbind(url: str, store
         connection.Producer().publish("news", exchange="tasks", routing_key="feed.import")
 
     assert [len(store.queue(name).jobs()) for name in ("feeds", "imports")] == [0, 1]
+
+
+@pytest.mark.parametrize("requeue", [False, True])
+def test_only_a_redriven_task_loses_its_expiry(url: str, store: rota.Store, requeue: bool) -> None:
+    """Y4. It becomes a dead letter by a rejection, or by being requeued too often."""
+    queue = store.queue("celery")
+    with Celery(broker=f"rota+{url}", set_as_current=False) as app:
+        app.conf.broker_transport_options = {"max_attempts": 2}
+        app.send_task("offer", expires=600)
+        with app.connection() as connection, connection.SimpleQueue("celery") as messages:
+
+            def has_expiry(*, requeue: bool) -> bool:
+                message = messages.get(timeout=WAIT_TIMEOUT)
+                message.reject(requeue=requeue)
+                return message.headers["expires"] is not None
+
+            assert [has_expiry(requeue=True), has_expiry(requeue=requeue)] == [True, True]
+            queue.redrive([dead.id for dead in until(queue.dead_letters)])
+            assert [has_expiry(requeue=True), has_expiry(requeue=False)] == [False, False]

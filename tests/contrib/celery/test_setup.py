@@ -223,3 +223,40 @@ def test_django_creates_the_schema_and_tasks_can_join_its_transactions(
 
     until(lambda: shop.recorded("start").count("retried") == 2)
     assert shop.recorded("end") == (["committed"] if atomic else ["rolled back", "committed"])
+
+
+@pytest.mark.parametrize(
+    ("broker", "setting", "value"),
+    [
+        ("redis://127.0.0.1/0", "broker_vhost", "1"),
+        ("redis://127.0.0.1?db=2", "broker_vhost", "0"),
+        ("redis://127.0.0.1/0", "broker_port", 6380),
+        ("redis://127.0.0.1/0", "broker_password", "hunter2"),
+        ("redis://:hunter22@127.0.0.1/0", "broker_password", "hunter2"),
+        ("postgresql://ada:hunter2@127.0.0.1/shop", "broker_user", "bob"),
+        ("sqlite:///broker.db", "broker_vhost", "staging"),
+    ],
+)
+def test_a_setting_that_disagrees_with_the_url_is_refused(broker: str, setting: str, value: object) -> None:
+    """Contract: Y1."""
+    app = celery.Celery(broker=f"rota+{broker}", set_as_current=False, config_source={setting: value})
+    with pytest.raises(ValueError, match=f"^{setting}.* delete the setting") as raised:
+        _ = app.connection_for_write().transport
+    assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("broker", "settings"),
+    [
+        ("sqlite:///broker.db", {"vhost": "/", "password": "", "port": None}),
+        ("redis://127.0.0.1", {"vhost": "0", "port": 6379, "user": "default"}),
+        ("redis://ada:p%40ss@[::1]:6380/2", {"vhost": "/2", "port": "6380", "user": "ada", "password": "p@ss"}),
+        ("redis+sentinel://127.0.0.1,127.0.0.1:26380/1?master_name=main", {"vhost": 1, "port": 26379}),
+        ("postgresql:///shop?user=ada&password=a,b&port=6432", {"vhost": "shop", "port": 6432, "password": "a,b"}),
+    ],
+)
+def test_settings_that_agree_with_the_url_are_accepted(broker: str, settings: dict[str, object]) -> None:
+    """Contract: Y1."""
+    config = {f"broker_{name}": value for name, value in settings.items()}
+    connection = celery.Celery(broker=f"rota+{broker}", set_as_current=False, config_source=config).connection()
+    assert connection.clone().as_uri(include_password=True) == f"rota+{broker}"

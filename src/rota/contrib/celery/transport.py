@@ -18,6 +18,7 @@ from rota.contrib.celery.channel import Channel
 from rota.contrib.celery.consumer import TICK_INTERVAL
 from rota.contrib.celery.options import read_options
 from rota.contrib.celery.outages import call_store
+from rota.contrib.celery.settings import check_settings
 from rota.errors import SchemaMismatch
 from rota.model.rules import BINDINGS_QUEUE
 from rota.utils.clock import monotonic
@@ -48,6 +49,7 @@ class Transport(virtual.Transport):
     Raises:
         ValueError: If an option or the URL is invalid, or if an option of another transport would separate
             applications or secure the connection, such as `global_keyprefix`. Those settings belong in the URL.
+            Also if `broker_vhost`, `broker_port`, `broker_user` or `broker_password` disagrees with the URL.
         SchemaMismatch: When connecting, if the store needs `rota migrate`.
         EngineUnavailable: When connecting, if the store's driver is not installed.
 
@@ -175,6 +177,7 @@ class Transport(virtual.Transport):
         return False
 
 
+@hides_locals
 def _take_url(client: Any) -> str:
     """Return a connection's store URL, and leave no secret in the attributes that `inspect stats` shows.
 
@@ -195,6 +198,7 @@ def _take_url(client: Any) -> str:
         raise ValueError(f"the broker URL {redact_url(url)!r} names no store: use one like rota+postgresql:///shop")
     if isinstance(client.password, str) and redact_url(client.password) == url:
         return client.password
+    check_settings(url, client)
     if redact_url(url) != url:
         client.hostname, client.password = redact_url(url), url
     return url
