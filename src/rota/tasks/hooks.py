@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Literal
 
 from rota.model.job_spec import JobSpec
+from rota.utils.decorators import check_not_exiting_early
 from rota.utils.threads import call_elsewhere
 
 Hook = Callable[..., Any]
@@ -29,6 +30,7 @@ def check_hook(name: HookName, hook: Hook) -> None:
     label = getattr(hook, "__qualname__", repr(hook))
     if inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
         raise TypeError(f"{expected}, got the generator {label}: use @app.around to wrap a job")
+    check_not_exiting_early(hook)
     try:
         inspect.signature(hook).bind(*parameters)
     except TypeError as error:
