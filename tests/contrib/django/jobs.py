@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import functools
+import inspect
 from typing import Any
 
 from asgiref.sync import sync_to_async
+from django.utils.translation import override
 
 import rota
 from rota.contrib.django import framework
@@ -108,3 +111,31 @@ def book() -> None:
         job.sleep("wait", 3600)
     finally:
         job.step("release", calls.append, "released")
+
+
+def _with_currency(function: Any) -> Any:
+    if inspect.iscoroutinefunction(function):
+
+        async def wrapper(*args: Any, **kwargs: Any) -> Any:
+            return await function("EUR", *args, **kwargs)
+
+        return functools.wraps(function)(wrapper)
+    return functools.wraps(function)(lambda *args, **kwargs: function("EUR", *args, **kwargs))
+
+
+@task
+@_with_currency
+def price(currency: str, a: int, b: int) -> str:
+    return f"{a + b} {currency}"
+
+
+@task
+@_with_currency
+async def aprice(currency: str, a: int, b: int) -> str:
+    return f"{a + b} {currency}"
+
+
+@task
+@override("de")
+def translated_add(a: int, b: int) -> int:
+    return a + b

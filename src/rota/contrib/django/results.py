@@ -15,7 +15,7 @@ from rota.contrib.django.discovery import find_imported, find_task
 from rota.contrib.django.framework import InvalidTask, TaskError, TaskResult, TaskResultStatus, normalize_json
 from rota.utils.exports import public
 from rota.utils.validation import describe_multiple_values
-from rota.worker.errors import format_error
+from rota.worker.errors import IncompatiblePayload, format_error
 
 # Holds the random part of a result ID, and marks a job as a django.tasks call.
 TOKEN_HEADER = "django-task"
@@ -29,6 +29,7 @@ _STATUS = {
 }
 # A stored error starts with a line that holds the exception's import path.
 _EXCEPTION = re.compile(r"(?=\S+\.\S)(\S+)\n")
+_MISMATCH = f"{IncompatiblePayload.__module__}.{IncompatiblePayload.__qualname__}\n"
 
 
 @public("rota.contrib.django")
@@ -65,6 +66,8 @@ def from_job(job: Any, backend: str) -> Any:
         )
     attempts = [(failure.at - failure.seconds, failure.worker_id) for failure in failures]
     errors = [failure.error for failure in failures] or ([job.last_error] if job.last_error else [])
+    if state != "dead":  # Waiting for a worker that accepts the arguments is not a failure.
+        errors = [error for error in errors if not error.startswith(_MISMATCH)]
     finished_at: float | None = None
     run: dict[str, Any] = {}
     if state == "processing":

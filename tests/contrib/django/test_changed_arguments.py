@@ -1,0 +1,65 @@
+"""Jobs whose arguments do not fit their `django.tasks` task. Contract: K10."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from .project import Project, framework
+
+TASKS = ["add", "aadd", "translated_add", "price", "aprice"]
+
+
+@pytest.fixture
+def events() -> Iterator[list[str]]:
+    """The status of the result in each `task_started` and `task_finished` signal."""
+    seen = []
+
+    def receive(task_result: Any, **kwargs: Any) -> None:
+        seen.append(task_result.status)
+
+    framework.signals.task_started.connect(receive)
+    framework.signals.task_finished.connect(receive)
+    yield seen
+    framework.signals.task_started.disconnect(receive)
+    framework.signals.task_finished.disconnect(receive)
+
+
+@pytest.mark.parametrize("name", TASKS)
+def test_a_job_with_a_new_keyword_waits_for_a_day(site: Project, events: list[str], name: str) -> None:
+    result = getattr(site.jobs, name).enqueue(1, 2, rounding="up")
+    site.drain()
+
+    result.refresh()
+    (job,) = site.store.queue().jobs()
+    assert (job.state, job.attempts, result.status, result.errors) == ("pending", 0, "READY", [])
+    assert "unexpected keyword argument 'rounding'" in str(job.last_error)
+    assert events == (["RUNNING"] if "price" in name else [])  # Only a call shows what a decorator passes on.
+
+    site.clock.advance(86_401)
+    site.drain()
+    result.refresh()
+    assert result.status == events[-1] == "FAILED"
+    assert "rounding" in result.errors[-1].traceback
+
+
+def test_the_next_release_runs_the_job(site: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    result = site.jobs.mail.enqueue(a=1, b=2)
+    site.drain()
+    monkeypatch.setattr(site.jobs, "mail", site.jobs.add)
+    site.drain(advance=True)
+
+    result.refresh()
+    assert (result.return_value, result.attempts, result.errors) == (3, 1, [])
+
+
+@pytest.mark.parametrize("name", TASKS)
+def test_a_type_error_in_the_body_is_a_failure(site: Project, name: str) -> None:
+    valid, invalid = (getattr(site.jobs, name).enqueue(1, b) for b in (2, "two"))
+    site.drain()
+
+    valid.refresh()
+    invalid.refresh()
+    assert (valid.status, invalid.status, invalid.errors[0].exception_class) == ("SUCCESSFUL", "FAILED", TypeError)
