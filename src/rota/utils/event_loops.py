@@ -25,3 +25,13 @@ def is_on_event_loop() -> bool:
     except (KeyError, AttributeError, RuntimeError):  # Another thread may still be importing it.
         return False
     return True
+
+
+def forget_running_loop() -> None:
+    """Unmark an event loop that sync code has left running in this thread, as Playwright does until it is stopped.
+
+    The loop is unusable afterwards, so call this only to clean up a thread that will run no more of that code. While a
+    loop is marked as running, Django hides the thread's connections, and asyncio cannot close another loop.
+    """
+    if is_on_event_loop():
+        sys.modules["asyncio"]._set_running_loop(None)  # noqa: SLF001

@@ -124,7 +124,8 @@ class Finished:
     value_type: str
     traceback: str | None
     markers: dict[str, object]
-    is_over_memory: bool
+    recycle_reason: str | None
+    """Why the child must not run another job."""
     output: Remainder | None
     """The last log lines, which the worker stores with the outcome."""
 

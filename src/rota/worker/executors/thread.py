@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from rota.utils.event_loops import is_on_event_loop
 from rota.utils.threads import ThreadPool
 from rota.worker.decisions import Decision
 from rota.worker.events import Events
@@ -32,3 +33,5 @@ class ThreadExecutor(Executor):
         while execution is not None:
             decision = execution.context.run(execute, execution, self._events, execution.handler.run)
             execution = on_done(execution, decision)
+            if execution is not None and is_on_event_loop():  # The job left a loop running, so this thread retires.
+                return self.submit(execution, on_done)
