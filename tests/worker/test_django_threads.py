@@ -53,6 +53,38 @@ def test_the_next_job_of_a_child_process_commits(tmp_path: Path, task: str, stat
     assert result.stdout == f"{state} done [('saved',)]\n", result.stderr
 
 
+LOCALE_APP = """
+import django, rota
+from django.conf import settings
+from django.utils import timezone, translation
+
+settings.configure()
+django.setup()
+app = rota.App("sqlite:///jobs.db")
+
+@app.around
+def localize():
+    with translation.override("de"), timezone.override("Europe/Berlin"):
+        yield
+
+@app.task(processes=True)
+def work():
+    raise rota.Fail
+
+if __name__ == "__main__":
+    app.on_dead(lambda job, error: print(translation.get_language(), timezone.get_current_timezone_name()))
+    work.enqueue()
+    app.run(burst=True, concurrency=1)
+    app.close()
+"""
+
+
+@pytest.mark.long
+def test_a_hook_gets_the_locale_of_a_child_process(tmp_path: Path) -> None:
+    result = run_script(tmp_path, LOCALE_APP)
+    assert result.stdout == "de Europe/Berlin\n", result.stderr
+
+
 @pytest.mark.parametrize("place", ["task", "to_thread"])
 def test_a_thread_with_a_running_loop_gets_no_more_work(place: str) -> None:
     app, loop, threads = rota.App("memory://"), asyncio.new_event_loop(), []

@@ -15,6 +15,7 @@ _turn = forks.ProcessLocal(threading.RLock)
 _pause_lock = forks.ProcessLocal(threading.RLock)
 # `gc.isenabled()` at the start of each pause. The first entry is the application's setting, and it is popped last.
 _was_enabled: list[bool] = []
+_collectors: list[int] = []
 
 
 @contextmanager
@@ -31,7 +32,14 @@ def exclusive_collection() -> Iterator[None]:
             gc.disable()
         if _turn.get().acquire(timeout=TURN_TIMEOUT):
             stack.callback(_turn.get().release)
+        _collectors.append(threading.get_ident())
+        stack.callback(_collectors.remove, threading.get_ident())
         yield
+
+
+def is_own_turn() -> bool:
+    """Return whether the calling thread is inside `exclusive_collection`."""
+    return threading.get_ident() in _collectors
 
 
 def _end_pause() -> None:

@@ -12,17 +12,23 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Iterator
+from concurrent.futures import Executor
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from contextvars import ContextVar, copy_context
+from importlib import import_module
 from typing import Any
 
+from rota.client.session import running_job
 from rota.tasks.resources import Resource, aopen_resources, open_resources
 from rota.tasks.transaction_guard import TransactionGuard, roll_back
-from rota.utils.django import asgiref_internals
-from rota.utils.django.cursors import close_cursors, track_cursors, tracked_cursors
+from rota.utils.django import asgiref_internals, blocks, cursors, django_internals, locale
+from rota.utils.django.cursors import close_cursors, tracked_cursors
+from rota.utils.django.late_calls import LateExecutor
 from rota.utils.django.project import is_set_up
+from rota.utils.event_loops import forget_running_loop
 
 _borrowed_thread: ContextVar[int | None] = ContextVar("rota_borrowed_thread", default=None)
+_thread = threading.local()
 
 
 @contextmanager
@@ -62,10 +68,33 @@ def bridged_middleware() -> list[Resource[Any]]:
     return [_BRIDGED_MIDDLEWARE] if is_set_up() else []
 
 
-def _close_old_connections() -> None:
+def locale_middleware() -> list[Resource[Any]]:
+    """Return the innermost middleware of a job whose hooks need its language and time zone."""
+    return [_LOCALE_MIDDLEWARE] if is_set_up() else []
+
+
+async def await_in_locale(active: locale.Locale, coroutine: Awaitable[Any]) -> Any:
+    """Await user code with the language and time zone of the thread that has handed it to the event loop."""
+    with locale.activate(active):
+        return await coroutine
+
+
+def _track_connections() -> None:
+    """Track the cursors and blocks of this thread's connections, and of those that any thread opens later."""
+    if not hasattr(_thread, "is_tracking"):
+        for track in (cursors.track, blocks.track):
+            import_module("django.db.backends.signals").connection_created.connect(track)
+            for connection in import_module("django.db").connections.all(initialized_only=True):
+                track(connection)
+        _thread.is_tracking = True
+
+
+def _close_old_connections(*, forgets_queries: bool = False) -> None:
     if _borrowed_thread.get() == threading.get_ident():
         return
     for connection in sys.modules["django.db"].connections.all(initialized_only=True):
+        if forgets_queries:  # With `DEBUG`, Django logs them.
+            django_internals.forget_queries(connection)
         if not connection.in_atomic_block:  # A test may run jobs inside its own transaction, which must stay open.
             with suppress(Exception):  # A test may forbid database access, and the check then raises.
                 connection.close_if_unusable_or_obsolete()
@@ -73,8 +102,8 @@ def _close_old_connections() -> None:
 
 @contextmanager
 def _manage_connections() -> Iterator[None]:
-    _close_old_connections()
-    track_cursors()
+    _close_old_connections(forgets_queries=True)
+    _track_connections()
     callers_cursors = tracked_cursors()  # A drain may run in the middle of a loop over an iterator.
     try:
         with TransactionGuard():  # It must end first, because a connection is not closed while it is in a block.
@@ -86,18 +115,22 @@ def _manage_connections() -> Iterator[None]:
 
 async def _manage_connections_async() -> AsyncIterator[None]:
     """Give the job its own database thread, as Django does for async views."""
-    track_cursors()
+    _track_connections()
     asgiref = sys.modules["asgiref.sync"]
     # Under `sync_to_async(app.drain)`, asgiref would submit ORM calls to the thread that runs this event loop.
     if (executor := asgiref_internals.waiting_executor()) and asgiref_internals.is_own_thread(executor):
         asgiref_internals.forget_waiting_executor()
-    async with asgiref.ThreadSensitiveContext() as context:
-        try:
-            yield
-        except BaseException as error:
-            await _clean_up_thread(context, error)
-            raise
-        await _clean_up_thread(context, None)
+    executor = None
+    try:
+        async with asgiref.ThreadSensitiveContext() as context:
+            try:
+                yield
+            finally:
+                executor = asgiref_internals.take_context_executor(context)
+    except BaseException as error:
+        await _retire_thread(context, executor, error)
+        raise
+    await _retire_thread(context, executor, None)
 
 
 def _manage_connections_bridged() -> Iterator[None]:
@@ -115,21 +148,38 @@ def _manage_connections_bridged() -> Iterator[None]:
         yield
 
 
-async def _clean_up_thread(context: Any, error: BaseException | None) -> None:
-    """Roll back and close the connections of an async job's database thread, if it has started one."""
-
-    def clean_up() -> None:
+async def _retire_thread(context: Any, executor: Executor | None, error: BaseException | None) -> None:
+    """Clean up an async job's database thread, if it has started one. Its leftover asyncio tasks get another."""
+    asgiref_internals.set_context_executor(context, LateExecutor(_clean_up_thread))
+    if executor is not None:
+        sync_to_async = sys.modules["asgiref.sync"].sync_to_async
         try:
-            roll_back(error, depths={})
+            # Name the thread, because under `async_to_sync`, asgiref would choose the caller's, such as a test's.
+            await sync_to_async(_clean_up_thread, thread_sensitive=False, executor=executor)(error)
         finally:
-            close_cursors()
-            sys.modules["django.db"].connections.close_all()
+            executor.shutdown(wait=False)
 
-    asgiref = sys.modules["asgiref.sync"]
-    if executor := asgiref_internals.context_executor(context):
-        # Name the thread, because under `async_to_sync`, asgiref would choose the caller's, such as a test's.
-        await asgiref.sync_to_async(clean_up, thread_sensitive=False, executor=executor)()
+
+def _clean_up_thread(error: BaseException | None = None) -> None:
+    """Roll back and close the connections of a thread that is about to exit."""
+    forget_running_loop()
+    try:
+        roll_back(error, depths={})
+    finally:
+        close_cursors()
+        sys.modules["django.db"].connections.close_all()
+
+
+def _record_locale() -> Iterator[None]:
+    """Record the locale that the app's middleware has activated, and any that the handler leaves active."""
+    job = running_job.get()
+    job.record_locale(locale.current())  # If the handler hangs, its hooks run before it has ended.
+    try:
+        yield
+    finally:
+        job.record_locale(locale.current())
 
 
 _ASYNC_MIDDLEWARE: Resource[None] = Resource(_manage_connections_async, is_per_job=True)
 _BRIDGED_MIDDLEWARE: Resource[None] = Resource(_manage_connections_bridged, is_per_job=True)
+_LOCALE_MIDDLEWARE: Resource[None] = Resource(_record_locale, is_per_job=True)

@@ -13,7 +13,7 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 import pytest
-from asgiref.sync import sync_to_async
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import IntegrityError, transaction
 
 import rota
@@ -404,3 +404,127 @@ def test_a_separate_store_waits_until_a_manual_transaction_restores_autocommit(s
     transaction.commit(site.alias)
     transaction.set_autocommit(True, site.alias)
     assert site.drain() == 1
+
+
+@pytest.mark.parametrize("style", ["sync", "async"])
+def test_an_async_step_in_a_block_of_the_thread_that_waits_for_it_is_refused(site: Project, style: str) -> None:
+    async def save() -> None:
+        await sync_to_async(write)(site, "step")
+
+    async def flow() -> None:
+        await rota.current_job().astep("save", save)
+        await rota.current_job().asleep("wait", 60)
+
+    @transaction.atomic(site.alias)
+    def work() -> None:
+        async_to_sync(flow)()
+
+    async def awork() -> None:
+        await sync_to_async(work)()
+
+    result = site.app.task(name="work")(work if style == "sync" else awork).enqueue()
+    site.drain(advance=True)
+
+    (dead,) = site.store.queue().dead_letters()
+    assert dead.id == result.id
+    assert "step 'save' is inside transaction.atomic()" in str(dead.last_error)
+
+
+def test_async_steps_are_accepted_after_a_block_and_inside_one_from_before_the_job(site: Project) -> None:
+    async def save() -> None:
+        await sync_to_async(transaction.atomic(site.alias)(write))(site, "step")
+
+    async def flow() -> None:
+        for name in ("first", "second"):
+            await rota.current_job().astep(name, save)
+
+    @site.app.task
+    def work() -> None:
+        with transaction.atomic(site.alias):
+            pass
+        async_to_sync(flow)()
+
+    for _ in range(2):  # The second block is tracked, because a job has run in this thread.
+        work.enqueue()
+        with transaction.atomic(site.alias):
+            site.app.drain()
+    assert site.notes() == ["step"] * 4
+
+
+def test_a_step_is_accepted_while_a_helper_of_its_job_is_in_a_block(site: Project) -> None:
+    has_entered, may_exit = threading.Event(), threading.Event()
+
+    @transaction.atomic(site.alias)
+    def helper() -> None:
+        has_entered.set()
+        assert may_exit.wait(WAIT_TIMEOUT)
+
+    @site.app.task
+    async def work() -> None:
+        call = asyncio.create_task(sync_to_async(helper)())
+        await asyncio.to_thread(has_entered.wait, WAIT_TIMEOUT)
+        await rota.current_job().astep("release", lambda: asyncio.to_thread(may_exit.set))
+        await call
+
+    work.enqueue()
+    assert site.app.drain() == 1
+
+
+@pytest.mark.parametrize("writes_at_end", [False, True])
+@pytest.mark.parametrize("is_in_block", [False, True])
+def test_a_generator_that_another_job_collects_spares_that_job(
+    site: Project, is_in_block: bool, writes_at_end: bool
+) -> None:
+    is_abandoned, is_collected, refused = threading.Event(), threading.Event(), []
+
+    def rows() -> Iterator[None]:
+        with transaction.atomic(site.alias):
+            try:
+                yield
+            finally:
+                try:
+                    if writes_at_end:
+                        write(site, "abandoned")
+                except RuntimeError as error:
+                    refused.append(str(error))
+
+    @site.app.task(keep_done=600)
+    def leak() -> None:
+        cycle: list[Any] = [rows()]
+        cycle.append(cycle)
+        next(cycle[0])
+        del cycle
+        is_abandoned.set()
+        assert is_collected.wait(WAIT_TIMEOUT)
+
+    @site.app.task(keep_done=600)
+    def healthy() -> None:
+        assert is_abandoned.wait(WAIT_TIMEOUT)
+        with transaction.atomic(site.alias) if is_in_block else ExitStack():
+            write(site, "before")
+            gc.collect()
+            write(site, "after")
+        is_collected.set()
+
+    first, second = leak.enqueue(), healthy.enqueue()
+    site.app.run(burst=True)
+
+    assert (first.record().state, second.record().state, site.notes()) == ("dead", "done", ["after", "before"])
+    assert ["the garbage collector ran a finalizer" in text for text in refused] == [True] * writes_at_end
+
+
+def test_a_generator_still_ends_as_soon_as_its_loop_does(site: Project) -> None:
+    def rows() -> Iterator[None]:
+        with transaction.atomic(site.alias):
+            yield
+
+    @site.app.task
+    def work() -> None:
+        for _ in rows():
+            gc.collect()
+            break
+        write(site, "committed")
+
+    work.enqueue()
+    site.app.drain()
+    assert site.notes() == ["committed"]

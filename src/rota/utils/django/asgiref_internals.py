@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import sys
 import threading
-from concurrent.futures import Executor
+from collections.abc import MutableMapping
+from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
 from importlib import import_module
 from typing import Any
@@ -38,9 +39,17 @@ def is_own_thread(executor: Executor) -> bool:
 
 def context_executor(context: Any) -> Executor | None:
     """Return the executor of a `ThreadSensitiveContext`, if a `sync_to_async` call has started its thread."""
-    executors = _read(_sync().SyncToAsync, "context_to_thread_executor")
-    executor: Executor | None = executors.get(context)
-    return executor
+    return _context_executors().get(context)
+
+
+def take_context_executor(context: Any) -> Executor | None:
+    """Like `context_executor`, but make it the caller's to shut down."""
+    return _context_executors().pop(context, None)
+
+
+def set_context_executor(context: Any, executor: Executor) -> None:
+    """Choose where the `sync_to_async` calls of a `ThreadSensitiveContext` run, for as long as any task has it."""
+    _context_executors()[context] = executor
 
 
 def is_context_thread() -> bool:
@@ -49,7 +58,9 @@ def is_context_thread() -> bool:
     That happens if a sync view calls `asyncio.run` under ASGI.
     """
     context = _read(_sync().SyncToAsync, "thread_sensitive_context").get(None)
-    if context is None or waiting_executor() is not None or (executor := context_executor(context)) is None:
+    if context is None or waiting_executor() is not None:
+        return False
+    if not isinstance(executor := context_executor(context), ThreadPoolExecutor):
         return False
     # An executor lists a thread only after starting it, so go by the name.
     return threading.current_thread().name.startswith(f"{_read(executor, '_thread_name_prefix')}_")
@@ -66,3 +77,8 @@ def _sync() -> Any:
 
 def _executors() -> Any:
     return _read(_sync().AsyncToSync, "executors")
+
+
+def _context_executors() -> MutableMapping[Any, Executor]:
+    executors: MutableMapping[Any, Executor] = _read(_sync().SyncToAsync, "context_to_thread_executor")
+    return executors

@@ -7,7 +7,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
 
-from rota.utils.django import asgiref_internals, django_internals
+from rota.utils.django import asgiref_internals, blocks, django_internals
 from rota.utils.django.cursors import close_ended_cursors
 
 # Depths, rather than the blocks themselves, because every call of an `@atomic` function enters the same object.
@@ -55,6 +55,7 @@ def remember_atomic_blocks() -> None:
     if "django.db" in sys.modules:
         depths = atomic_depths()
         _depths_before_job.set(depths)
+        blocks.forget_entered()
         # Under `async_to_sync`, a job's `sync_to_async` calls go to the thread that is waiting there, which may have
         # blocks open too. That thread takes calls in order, so it runs this one before any of the job's. Waiting for it
         # could deadlock, because the thread may be busy waiting for the job.
@@ -65,15 +66,17 @@ def remember_atomic_blocks() -> None:
 
 
 def find_job_atomic_block() -> str | None:
-    """Return the alias of a database on which the running job has opened an `atomic` block in the calling thread."""
+    """Return the alias of a database on which the running job has an `atomic` block open around the caller."""
+    if alias := blocks.find_entered():
+        return alias
     before = _depths_before_job.get({})
     return next((each.alias for each, depth in atomic_depths().items() if depth > before.get(each, 0)), None)
 
 
 def own_atomic_blocks(connection: Any) -> list[Any]:
     """Return a connection's open `atomic` blocks, without those of a `TestCase`."""
-    blocks = django_internals.atomic_blocks(connection)
-    return [block for block in blocks if not django_internals.is_from_test_case(block)]
+    open_blocks = django_internals.atomic_blocks(connection)
+    return [block for block in open_blocks if not django_internals.is_from_test_case(block)]
 
 
 def atomic_depths() -> dict[Any, int]:

@@ -17,14 +17,12 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from importlib import import_module
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
 
 class _ThreadState(threading.local):
     def __init__(self) -> None:
-        self.is_tracking = False
         self.has_opened_any = False  # Every job asks for the cursors, and even an empty `WeakSet` is slow to read.
         self.cursors: WeakSet[Any] = WeakSet()  # Django's wrappers around the driver's cursors.
 
@@ -32,15 +30,6 @@ class _ThreadState(threading.local):
 _thread = _ThreadState()
 # For each driver connection, the names of the cursors that are marked as closed but may still be on the server.
 _leftovers: WeakKeyDictionary[Any, list[str]] = WeakKeyDictionary()
-
-
-def track_cursors() -> None:
-    """Start tracking cursors on this thread's connections, and on those that any thread opens later."""
-    if not _thread.is_tracking:
-        import_module("django.db.backends.signals").connection_created.connect(_prepare)
-        for connection in import_module("django.db").connections.all(initialized_only=True):
-            _prepare(connection)
-        _thread.is_tracking = True
 
 
 def tracked_cursors() -> list[Any]:
@@ -115,8 +104,8 @@ def _close_leftovers(connection: Any) -> None:
                 _mark_closed(stand_in)  # After an error, psycopg 3 would warn that it was left open.
 
 
-def _prepare(connection: Any, **kwargs: Any) -> None:
-    """Start tracking a connection. Django calls this whenever it opens one, or takes one from the pool."""
+def track(connection: Any, **kwargs: Any) -> None:
+    """Track a connection's cursors. Call this whenever Django opens one, or takes one from the pool."""
     if connection.vendor != "postgresql":
         return
     if _track not in connection.execute_wrappers:

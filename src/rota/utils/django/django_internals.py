@@ -37,6 +37,17 @@ def atomic_blocks(connection: Any) -> list[Any]:
     return blocks
 
 
+def replace_atomic_blocks(connection: Any, blocks: list[Any]) -> None:
+    """Give a connection another list for its `atomic_blocks`, until it next connects."""
+    connection.atomic_blocks = blocks
+
+
+def forget_queries(connection: Any) -> None:
+    """Do what `reset_queries` does for one connection, unless `assertNumQueries` is counting its queries."""
+    if (queries := _read(connection, "queries_log")) and not _read(connection, "force_debug_cursor"):
+        queries.clear()
+
+
 def is_from_test_case(block: Any) -> bool:
     """Return whether a `TestCase` has opened this `atomic` block around its tests."""
     return bool(_read(block, "_from_testcase"))
