@@ -682,7 +682,7 @@ def django_parameters() -> Iterator[Change]:
     inserted = release("name, language='en', plan='free'", "'ada', 'fr'")
     yield Change(row, "add one last", old, ready, [after], [before])
     yield Change(row, "pass it later", ready, using, [after], [after | {"language": "fr"}])
-    yield Change(row, "at once", old, using, [after], [DEAD])
+    yield Change(row, "at once", old, using, [after], [WAITS])
     shifted = [{"name": "ada", "language": "pro", "plan": "free"}], [{"name": "ada", "plan": "fr"}]
     yield Change(row, "insert one", old, inserted, *shifted)
 
