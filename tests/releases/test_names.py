@@ -54,9 +54,14 @@ def documented_api(root: Path, release: Path) -> griffe.Module:
 
 def python_breakages(release: Path, root: Path) -> list[str]:
     breakages = griffe.find_breaking_changes(documented_api(release, release), documented_api(root, release))
-    return sorted(
-        f"{each.obj.path}: {each.kind.value} {each.old_value}" for each in breakages if each.kind not in IGNORED
-    )
+    return sorted(f"{each.obj.path}: {each.kind.value} {each.old_value}" for each in breakages if is_break(each))
+
+
+def is_break(breakage: griffe.Breakage) -> bool:
+    if breakage.kind is griffe.BreakageKind.CLASS_REMOVED_BASE:  # griffe looks at the direct bases only.
+        ancestors = {str(base) for each in (breakage.obj, *breakage.obj.mro()) for base in each.bases}
+        return not ancestors.issuperset(map(str, breakage.old_value))
+    return breakage.kind not in IGNORED
 
 
 def command_lines(root: Path) -> set[str]:
