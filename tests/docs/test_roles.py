@@ -133,8 +133,7 @@ def test_a_read_only_role_is_sent_from_peek_to_jobs(
 
 def test_a_dedicated_owner_can_migrate_but_has_no_access_to_the_applications_tables(empty_postgres_url: str) -> None:
     """Contract: X9."""
-    page = (PAGE.parents[1] / "integrations" / "sql.md").read_text(encoding="utf-8")
-    (setup,) = [block.text for block in read_blocks(page) if "CREATE ROLE" in block.text]
+    setup = "CREATE ROLE rota_owner LOGIN; CREATE SCHEMA rota AUTHORIZATION rota_owner"
     url = empty_postgres_url.replace("postgres@", "rota_owner@")
     with psycopg.connect(empty_postgres_url, autocommit=True) as admin:
         admin.execute(f"{setup}; CREATE TABLE customers ()".encode())

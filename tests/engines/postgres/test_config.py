@@ -6,6 +6,7 @@ import traceback
 from collections.abc import Callable
 from urllib.parse import urlsplit
 
+import psycopg
 import pytest
 
 import rota
@@ -75,6 +76,8 @@ def test_invalid_schema_names(schema: str) -> None:
         ("PostgreSQL 16.2 (Debian 16.2-1.pgdg120+2) on x86_64-pc-linux-gnu, compiled by gcc", "None"),
         ("PostgreSQL 18beta1 on x86_64-apple-darwin, compiled by Apple clang", "None"),
         ("PostgreSQL 16.4, compiled by Visual C++ build 1940, 64-bit", "None"),
+        ("PostgreSQL 17.7 - Percona Server for PostgreSQL 17.7.1 on x86_64-pc-linux-gnu, compiled by gcc", "None"),
+        ("PostgreSQL 15.2-YB-2.25.0.0-b0 on x86_64-pc-linux-gnu, compiled by clang version 17.0.6", "compatible"),
         ("PostgreSQL 13.4 on aarch64-unknown-linux-gnu", "13 is too old"),
         ("CockroachDB CCL v23.1.11 (x86_64-pc-linux-gnu, built 2023/09/27 01:53:43, go1.19.10)", "compatible"),
         ("PostgreSQL 11.2-YB-2.20.1.0-b0 on x86_64-pc-linux-gnu, compiled by clang version 16.0.6", "compatible"),
@@ -84,6 +87,33 @@ def test_invalid_schema_names(schema: str) -> None:
 )
 def test_supported_servers(version: str, problem: str) -> None:
     assert problem in str(find_problem(version, "UTF8"))
+
+
+@pytest.mark.parametrize("when_created", ["on", "off"])
+@pytest.mark.parametrize("when_opened", ["on", "off"])
+def test_quote_all_identifiers(empty_postgres_url: str, when_created: str, when_opened: str) -> None:
+    rota.open(empty_postgres_url, migrate=True, options=f"-c quote_all_identifiers={when_created}").close()
+
+    with rota.open(empty_postgres_url, options=f"-c quote_all_identifiers={when_opened}") as store:
+        assert store.queue("mail").enqueue("hello")
+
+
+def test_sql_cannot_enqueue_bytes_that_are_not_utf8(postgres_server: Server) -> None:
+    postgres_server.execute("CREATE DATABASE any_bytes ENCODING 'SQL_ASCII' TEMPLATE template0 LOCALE 'C'")
+    url, call = postgres_server.dsn("any_bytes"), "SELECT rota.enqueue('greet', jsonb_build_object('name', 'José'))"
+    try:
+        with rota.open(url, migrate=True) as store:
+            with (
+                psycopg.connect(url, autocommit=True, client_encoding="LATIN1") as legacy,
+                pytest.raises(psycopg.DataError, match="UTF8"),
+            ):
+                legacy.execute(call)
+            with psycopg.connect(url, autocommit=True, client_encoding="UTF8") as modern:
+                modern.execute(call)
+
+            assert [job.payload for job in store.queue().claim_batch("worker", 2)] == [{"name": "José"}]
+    finally:
+        postgres_server.drop_database("any_bytes")
 
 
 def test_non_unicode_database_is_refused(postgres_server: Server) -> None:

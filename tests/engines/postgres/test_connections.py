@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -252,3 +254,20 @@ def test_jobs_flow_through_a_transaction_pooler(postgres_url: str) -> None:
 
         assert sorted(first + second + drain(queue)) == list(range(42))
         assert store.diagnostics()["pooler"]
+
+
+def test_a_password_that_a_pooler_rejects_is_fatal() -> None:
+    def refuse(listener: socket.socket) -> None:
+        client, _ = listener.accept()
+        with client:
+            client.recv(1024)
+            fields = b"SFATAL\0C08P01\0MSASL authentication failed\0\0"
+            client.sendall(b"E" + (len(fields) + 4).to_bytes(4) + fields)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=refuse, args=(listener,), daemon=True).start()
+        url = f"postgresql://shop:wrong@127.0.0.1:{listener.getsockname()[1]}/shop?sslmode=disable&gssencmode=disable"
+        with pytest.raises(rota.EngineUnavailable, match="SASL") as refusal:
+            rota.open(url)
+
+    assert refusal.value.permanent

@@ -171,3 +171,19 @@ def test_late_ack_cannot_rely_on_a_snapshot_from_before_the_next_claim(
         connection.rollback()
         with pytest.raises(rota.LeaseLost):
             events.ack(lease, tx=connection)
+
+
+def test_a_job_that_renews_its_last_lease_in_a_transaction_keeps_its_key(postgres_url: str) -> None:
+    """Contract: Q15."""
+    clock = ManualClock()
+    with rota.open(postgres_url, clock=clock) as store, rota.open(postgres_url, clock=clock) as producer:
+        queue, other = store.queue("reports", max_attempts=1), producer.queue("reports")
+        job_id = queue.enqueue(1, unique_key="k")
+        job = queue.claim_one("worker", visibility=10)
+        with ThreadPoolExecutor(1) as thread, store.transaction() as tx:
+            job.heartbeat(60, tx=tx)
+            clock.advance(30)
+            assert thread.submit(other.enqueue, 2, unique_key="k").result() == job_id
+
+        clock.advance(60)
+        assert other.enqueue(3, unique_key="k") != job_id

@@ -174,6 +174,31 @@ def test_functions_that_any_role_runs_as_the_owner_use_no_other_code_of_ours(pos
         assert forbidden & set(re.findall(r"\w+", re.sub("--.*", "", body))) == set()
 
 
+BODIES = """
+SELECT proname, has_function_privilege('public', oid, 'EXECUTE'), regexp_replace(prosrc, '--[^\\n]*', '', 'g')
+FROM pg_proc WHERE pronamespace = 'rota'::regnamespace
+"""
+
+
+@pytest.mark.parametrize("was_restored", [False, True])
+def test_enqueue_reaches_no_function_that_is_open_to_every_role(
+    empty_postgres_url: str, admin: Connection, was_restored: bool
+) -> None:
+    """Contract: X9."""
+    rota.open(empty_postgres_url, migrate=True).close()
+    if was_restored:
+        admin.execute("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA rota TO PUBLIC")
+        rota.open(empty_postgres_url, migrate=True).close()
+    functions = {name: (is_open, body) for name, is_open, body in admin.execute(BODIES)}
+    triggers = admin.execute("SELECT proname FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid WHERE NOT tgisinternal")
+    reached = ["enqueue", *{name for (name,) in triggers}]
+    for name in reached:
+        reached += set(re.findall(r"(\w+)\s*\(", functions[name][1])) & functions.keys() - set(reached)
+
+    assert len(reached) > 30
+    assert [name for name in reached if functions[name][0]] == []
+
+
 def test_the_listener_ignores_what_is_planted_on_its_search_path(empty_postgres_url: str, admin: Connection) -> None:
     rota.open(empty_postgres_url, migrate=True).close()
     admin.execute("""
@@ -235,7 +260,7 @@ def test_migrating_takes_enqueue_away_from_public(
     admin.execute("GRANT EXECUTE ON FUNCTION rota.enqueue TO PUBLIC")  # As after pg_restore --no-acl.
 
     rota.open(url, migrate=True).close()
-    assert "have its owner run REVOKE" in caplog.text
+    assert "have its owner run rota migrate" in caplog.text
     assert "Revoked" not in caplog.text
     if is_upgrade:
         admin.execute("UPDATE rota.meta SET functions_hash = 'older'")

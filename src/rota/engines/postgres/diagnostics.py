@@ -14,10 +14,11 @@ from rota.engines.postgres.migrations import newest
 from rota.errors import EngineUnavailable
 
 MIN_MAJOR_VERSION = 14
-# Other databases speak PostgreSQL's protocol, but their locks, sequences or notifications behave differently.
-GENUINE_VERSION = re.compile(
-    r"PostgreSQL (\d+)(\.\d+|devel|beta\d+|rc\d+)*( \((?!Greenplum|openGauss)[^)]*\))?"
-    r"( on |, compiled by )(?!.*(Redshift|materialized))"
+# A packager may append any text to the number.
+VERSION = re.compile(r"PostgreSQL (\d+).*( on |, compiled by )")
+# These speak PostgreSQL's protocol, but their locks, sequences or notifications behave differently.
+IMITATIONS = re.compile(
+    r"-YB-|Greenplum|Greengage|Cloudberry|openGauss|Redshift|materialized|RisingWave|QuestDB|CedarDB"
 )
 SERVER = Statement("SELECT version(), current_setting('server_encoding')")
 
@@ -86,8 +87,8 @@ def check_server(connection: Connection, config: Config) -> None:
 
 def find_problem(version: str, encoding: str) -> str | None:
     """Return why Rota cannot use a server, if there is a reason."""
-    match = GENUINE_VERSION.match(version)
-    if match is None:
+    match = VERSION.match(version)
+    if match is None or IMITATIONS.search(version):
         return (
             f"{version.partition(',')[0]!r} is only PostgreSQL-compatible: Rota depends on the locks, sequences and "
             "notifications of PostgreSQL itself"

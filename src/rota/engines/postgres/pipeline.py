@@ -39,6 +39,7 @@ def run_pipeline(connection: Connection, requests: Sequence[Request], timeout: f
         pgconn.pipeline_sync()
         for _ in queries:
             _begin, result, _commit = connection.wait(_receive(pgconn, 3))
+            connection.replication_watch.check()
             transformer.set_pgresult(result)
             replies.append(transformer.load_rows(0, result.ntuples, tuple))
         connection.wait(_receive(pgconn, 1))
