@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 from django.db import transaction
+from django.db.backends.base.base import NO_DB_ALIAS
+from django.db.backends.signals import connection_created
 from django.test import utils
 
 from .stores import payloads, project_with
@@ -23,6 +25,8 @@ def test_an_early_handle_only_reads_during_a_test_run(store: str, request: pytes
                     early.enqueue("from a test")
                 assert [job.payload for job in early.jobs()] == ["real"]
                 site.store.queue("raw").enqueue("from a test")
+                # On PostgreSQL, the runner makes such a connection to create the test database.
+                connection_created.send(None, connection=site.connection.copy(NO_DB_ALIAS))
         finally:
             utils.teardown_test_environment()
         early.enqueue("after the run")
