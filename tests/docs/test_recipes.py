@@ -259,18 +259,29 @@ def test_a_consumer_finishes_later_jobs_and_commits_no_rows_of_failed_ones(
     assert committed_rows() == list(range(22))
 
 
-@pytest.mark.parametrize(("page", "name"), [("events", "orders"), ("queues", "emails")])
-def test_a_consumer_fails_an_undecodable_payload(page: str, name: str, tmp_path: Path) -> None:
-    (tmp_path / "consumer.py").write_text(read_program(f"guides/{page}.md", "consumer.py"))
+def test_an_undecodable_event_holds_up_only_its_group(tmp_path: Path) -> None:
+    (tmp_path / "consumer.py").write_text(read_program("guides/events.md", "consumer.py"))
     url = f"sqlite:///{tmp_path / 'shop.db'}"
     with rota.open(url) as store:
-        if page == "events":
-            store.transport(name, codec=Undecodable()).publish("a", None)
-        else:
-            store.queue(name, codec=Undecodable()).enqueue(None)
+        held = [store.transport("orders", codec=Undecodable()).publish("a", None)]
+        held += store.transport("orders").publish_many([("a", "later"), ("b", "unrelated")])[:1]
+        queue = store.queue("orders")
+
+        with running(["consumer.py"], tmp_path, ROTA_URL=url):
+            until(lambda: [job.id for job in queue.jobs()] == held and queue.get_job(held[0]).last_error)
+
+        assert "PayloadError" in queue.get_job(held[0]).last_error
+        assert (queue.get_job(held[1]).attempts, queue.dead_letters()) == (0, [])
+
+
+def test_a_consumer_fails_an_undecodable_job(tmp_path: Path) -> None:
+    (tmp_path / "consumer.py").write_text(read_program("guides/queues.md", "consumer.py"))
+    url = f"sqlite:///{tmp_path / 'shop.db'}"
+    with rota.open(url) as store:
+        store.queue("emails", codec=Undecodable()).enqueue(None)
 
         with running(["consumer.py"], tmp_path, ROTA_URL=url) as consumer:
-            (dead,) = until(store.queue(name).dead_letters)
+            (dead,) = until(store.queue("emails").dead_letters)
             assert consumer.poll() is None
 
     assert (dead.attempts, "PayloadError" in dead.last_error) == (1, True)

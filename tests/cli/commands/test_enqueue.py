@@ -250,6 +250,24 @@ def test_a_task_is_not_a_queue(shell: Shell, run_here: Callable[..., Result]) ->
     assert group in split_like_fish(command)
 
 
+@pytest.mark.parametrize("queue", ["orders", "ledger"])
+@pytest.mark.parametrize("source", [("1",), ("--jsonl", "events.jsonl")])
+def test_first_event_gets_the_order_that_the_app_declares(
+    shell: Shell, run_here: Callable[..., Result], queue: str, source: tuple[str, ...]
+) -> None:
+    (shell.directory / "shop.py").write_text(
+        "import rota\napp = rota.App('sqlite:///shop.db')\napp.store.transport('orders')\n"
+        "app.queue('ledger', ordered=True)\n"
+    )
+    (shell.directory / "events.jsonl").write_text("1\n")
+
+    assert run_here("enqueue", queue, *source, "--group", "a", "--app", "shop").code == ExitCode.OK
+
+    with rota.open(f"sqlite:///{shell.directory}/shop.db") as store:
+        store.queue(queue).enqueue(2, group="a")
+        assert [job.payload for job in store.queue(queue).claim_batch("worker", 2)] == [1]
+
+
 def test_task_modules_that_only_a_worker_can_import(shell: Shell, run_here: Callable[..., Result]) -> None:
     (shell.directory / "shop.py").write_text("import rota\napp = rota.App('sqlite:///shop.db', modules=['videos'])")
     (shell.directory / "videos.py").write_text("print('Loading the model')\nimport a_missing_package")

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+import redis
+
 import rota
 from rota.model.rows import Settlement
 from support.valkey import Server
@@ -44,6 +47,26 @@ def test_a_promoted_replica_reuses_no_id_or_token_of_the_old_primary() -> None:
     finally:
         replica.close()
         primary.close()
+
+
+def test_a_transport_is_declared_again_after_a_flush(valkey_url: str) -> None:
+    with rota.open(valkey_url) as consumer, rota.open(valkey_url) as producer, redis_client(valkey_url) as client:
+        events, plain = consumer.transport("orders"), producer.queue("orders")
+        assert events.claim() is None
+        client.flushdb()
+        assert events.claim() is None
+        plain.enqueue_many([rota.JobSpec(number, group="a") for number in range(3)])
+        assert [lease.event for lease in events.claim_batch("worker", 3)] == [0]
+
+        client.flushdb()
+        plain.enqueue_many([rota.JobSpec(number, group="a") for number in range(3)])
+        with pytest.raises(ValueError, match="transport"):
+            events.claim()
+        assert plain.stats().processing == 0
+
+
+def redis_client(url: str) -> redis.Redis:
+    return redis.Redis.from_url(url.replace("valkey://", "redis://").partition("?")[0])
 
 
 def assert_nothing_is_reused(queue: Any, stale_jobs: list[Any], lost_ids: list[int]) -> None:
