@@ -28,6 +28,7 @@ def test_autogenerate_drops_only_the_applications_tables(tmp_path: Path) -> None
     with engine.begin() as connection:
         connection.exec_driver_sql("CREATE TABLE obsolete (id integer)")
         options = {"include_name": namespace["include_name"], "include_schemas": True}
+        options["autogenerate_plugins"] = ["alembic.autogenerate.*", "~alembic.autogenerate.rota"]
         context = MigrationContext.configure(connection, opts=options)
         upgrade: Any = produce_migrations(context, sqlalchemy.MetaData()).upgrade_ops
         assert [operation.table_name for operation in upgrade.ops] == ["obsolete"]
