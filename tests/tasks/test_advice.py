@@ -175,8 +175,8 @@ def test_leaving_the_commit_to_the_block_ends_repeated_writes(store: rota.Store)
     dead = deposit.enqueue(10)
     app.drain(raises=False)
     deposit.enqueue(20)
-    assert "earlier writes may be committed, and a retry would repeat them" in dead.record().last_error
+    assert "remove the commit" in dead.record().last_error
     is_fixed = True
     app.drain()
 
-    assert sorted(job.payload for job in store.queue("ledger").jobs()) == [10, 10, 20]
+    assert [job.payload for job in store.queue("ledger").jobs()] == [20]

@@ -44,8 +44,8 @@ def test_lost_connection_aborts_the_transaction(
         with pytest.raises(expected) as caught:
             queue.enqueue("second", tx=application.tx)
 
-        # asyncpg may not say whether the cause is an outage or an idle timeout.
-        if connect is not Asyncpg and getattr(connect, "driver", None) != "asyncpg":
+        assert caught.value.connection_lost
+        if connect is not Asyncpg:
             assert caught.value.transient
         with suppress(Exception):  # Each library has its own error.
             application.commit()

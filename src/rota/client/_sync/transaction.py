@@ -12,7 +12,8 @@ from rota.client._sync.queue import Queue
 from rota.client.context import QueueContext
 from rota.client.options import EnqueueOptions
 from rota.client.session import TransactionState
-from rota.errors import OutcomeUnknown, RotaError
+from rota.engines.base.errors import early_commit_error
+from rota.errors import OutcomeUnknown, RotaError, TransactionError
 from rota.utils import validation
 from rota.utils.exports import public
 from rota.utils.notifier import channel_address
@@ -113,10 +114,14 @@ class Transaction(TransactionState):
         self._mark_begun(runtime.begin(self.session.engine))
         return self
 
-    def __exit__(self, exc_type: type[BaseException] | None, *exc_info: object) -> None:
+    def __exit__(self, exc_type: type[BaseException] | None, error: object = None, traceback: object = None) -> None:
         if self._transaction is None:
             return
         if exc_type is None:
             self._commit()
-        else:
-            self.rollback()
+            return
+        # Only an engine that offers a `connection` has this attribute.
+        has_early_commit = getattr(self._transaction, "has_early_commit", False)
+        self.rollback()
+        if has_early_commit and issubclass(exc_type, Exception) and not isinstance(error, TransactionError):
+            raise early_commit_error()

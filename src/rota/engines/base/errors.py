@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable
 
-from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, StoreClosed
+from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, StoreClosed, TransactionError
 from rota.utils.redaction import clear_locals
 
 MAX_REDACTED_TOKENS = 16
@@ -81,3 +81,12 @@ class ErrorTranslator(ABC):
         for secret in (*self._secrets, *self._tokens):
             text = text.replace(secret, "***")
         return text
+
+
+def early_commit_error() -> TransactionError:
+    """Return the error for an application that commits a store transaction through its connection."""
+    return TransactionError(
+        "tx.connection must not be committed, because a retry would repeat the writes before that commit: remove the "
+        "commit, and let the with block end the transaction",
+        permanent=True,
+    )

@@ -3,6 +3,7 @@
 import os
 import sqlite3
 import time
+import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -71,6 +72,23 @@ def begin(writer: Connection, thread: AsyncThreadPool) -> "SqliteTransaction":
     return writer.when_free(writer.file.busy_timeout, start)
 
 
+class _CommitGuard:
+    """Refuses the application's commits: `commit()`, `with connection`, `executescript()` and SQL text alike."""
+
+    def __init__(self, transaction: object) -> None:
+        self.is_active = True
+        self.has_refused = False
+        # A dropped transaction leaves this authorizer on the connection, which other writes then use.
+        self._transaction = weakref.ref(transaction)
+
+    def authorize(self, action: int, argument: str | None, *_: object) -> int:
+        is_commit = action == sqlite3.SQLITE_TRANSACTION and argument == "COMMIT"
+        if is_commit and self.is_active and self._transaction() is not None:
+            self.has_refused = True
+            return sqlite3.SQLITE_DENY
+        return sqlite3.SQLITE_OK
+
+
 class SqliteTransaction(BaseTransaction):
     """Implements `EngineTransaction` on the engine's writer connection."""
 
@@ -86,13 +104,21 @@ class SqliteTransaction(BaseTransaction):
         self._is_aborted = False
         self._has_partial_operation = False
         self._is_connection_exposed = False
+        self._commit_guard = _CommitGuard(self)
         writer.reserve(self)
 
     @property
     def connection(self) -> sqlite3.Connection:
         """The driver's connection, for the application's own statements."""
-        self._is_connection_exposed = True
+        if not self._is_connection_exposed:
+            self._is_connection_exposed = True
+            self._cursor.connection.set_authorizer(self._commit_guard.authorize)
         return self._cursor.connection
+
+    @property
+    def has_early_commit(self) -> bool:
+        """Whether the application has tried to commit through `connection`."""
+        return self._commit_guard.has_refused
 
     def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
         def run() -> T:
@@ -148,7 +174,8 @@ class SqliteTransaction(BaseTransaction):
             raise TransactionError(
                 f"{self._writer.file.path}: the transaction was ended through tx.connection, so its earlier writes may "
                 "be committed, and a retry would repeat them: change the code so that only the with block or "
-                "tx.rollback() ends it"
+                "tx.rollback() ends it",
+                permanent=True,
             )
         self._undo_partial_operation()
         try:
@@ -180,12 +207,14 @@ class SqliteTransaction(BaseTransaction):
         db.set_last_id(last_id)
 
     def _commit(self) -> None:
+        self._commit_guard.is_active = False
         try:
             self._writer.commit(self._cursor)
         finally:
             self._rollback()  # A violated foreign key leaves the transaction open.
 
     def _rollback(self) -> None:
+        self._commit_guard.is_active = False
         try:
             if self._in_transaction():
                 with suppress(sqlite3.Error), self._guard:

@@ -64,5 +64,8 @@ class ConnectionAdapter:
                 return result
             reply = await self.execute_async(statement, values)
 
+    def mark_written(self) -> None:
+        """Report a write to a library that commits only the transactions in which it has seen one."""
+
     def on_commit(self, action: Callable[[], None]) -> None:
         """Call `action` after the commit. Plain drivers have no such hook, so waiting calls rely on polling."""

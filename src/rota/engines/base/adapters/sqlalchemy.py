@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
+from rota.engines.base.adapters import zope
 from rota.engines.base.adapters.connection import ConnectionAdapter
 from rota.engines.base.statements import Statement, Steps
 from rota.errors import TransactionAborted, TransactionError
@@ -82,6 +83,10 @@ class SQLAlchemyAdapter(ConnectionAdapter):
         )
         self._transaction = connection.get_transaction()
         return [tuple(row) for row in result] if statement.returns_rows else result.rowcount
+
+    def mark_written(self) -> None:
+        if self._is_session:
+            zope.mark_changed(self._sync_target)
 
     def on_commit(self, action: Callable[[], None]) -> None:
         # Only sessions have an event after the commit. A connection's fires before it.
