@@ -20,6 +20,8 @@ REPLACEMENTS = {f"Async{name}": name for name in CLASSES} | {
     "_async": "_sync",
     "aapply_hooks": "apply_hooks",
     "asynccontextmanager": "contextmanager",
+    "AsyncExitStack": "ExitStack",
+    "enter_async_context": "enter_context",
 }
 
 

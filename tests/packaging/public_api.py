@@ -18,7 +18,13 @@ from rota.testing import plugin
 
 SNAPSHOT = Path(__file__).with_name("public_api.txt")
 MODULES = ("rota", "rota.records", "rota.types", "rota.testing", "rota.web")
-INTEGRATIONS = ("rota.contrib.celery", "rota.contrib.django", "rota.contrib.sentry")
+INTEGRATIONS = (
+    "rota.contrib.celery",
+    "rota.contrib.django",
+    "rota.contrib.flask",
+    "rota.contrib.sentry",
+    "rota.contrib.sqlalchemy",
+)
 SHARED_OPTIONS = ("help", "url", "app", "json")
 
 # Only Rota instantiates the other classes, so their constructors are not public.

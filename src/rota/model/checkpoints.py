@@ -17,6 +17,7 @@
 | `caught:N:KEY`     | The `StepError` of `KEY`, if the workflow caught it and then had to be retried   |
 | `cleared:N`        | `NO_VALUE`, once a redrive has made the `caught:N:` failures obsolete            |
 | `error:N:KEY`      | A `StepError` without frames. Only the timeline reads it.                        |
+| `lost:N:ROUND:KEY` | `NO_VALUE`, once the atomic `KEY` has lost its connection more than `N` times    |
 | `cancel`           | `NO_VALUE`, once a cancellation has been requested                               |
 | `failed:cancel`    | The first `KEY` that raised `Cancelled`, once the workflow has acted on that     |
 | `work`             | The keys of the steps, loops and gathers that were stored before that, as JSON   |

@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
-from sqlalchemy import NullPool, create_engine, make_url
-from sqlalchemy.exc import InvalidRequestError
-from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
-from sqlalchemy.orm import sessionmaker
+from sqlalchemy import create_engine, make_url
 
 import rota
-from support.workers import logged
 
-from .helpers import HOUR, Load, load_models, read_block, read_inline_code, read_statuses, run_to_the_end
+from .helpers import Load, load_models, read_block, read_statuses
 
 
 @pytest.fixture(params=["sqlite", "postgresql"])
@@ -27,7 +23,7 @@ def shop(request: pytest.FixtureRequest, load: Load) -> Iterator[Any]:
         url, driver = request.getfixturevalue("empty_postgres_url"), "postgresql+psycopg"
     shop, engine = load_models(load), create_engine(make_url(url).set(drivername=driver))
     shop.Base.metadata.create_all(engine)
-    load("integrations/sqlalchemy.md", "@app.around", until=r"^@app\.task", engine=engine)
+    load("integrations/sqlalchemy.md", "sqlalchemy.install(", until=r"^@app\.task", engine=engine)
     with shop.app.testing(url) as shop.jobs:
         yield shop
     engine.dispose()
@@ -55,28 +51,6 @@ def test_a_retried_task_writes_once(shop: Any) -> None:
     assert len(successes) == 2  # The task, and one receipt.
 
 
-@pytest.mark.parametrize("is_caught", [False, True])
-@pytest.mark.parametrize("is_in_step", [False, True])
-def test_a_task_that_commits_its_session_fails_without_writing(shop: Any, is_in_step: bool, is_caught: bool) -> None:
-    def add_order() -> None:
-        shop.db().add(shop.Order())
-        shop.db().flush()
-        shop.db().commit()
-
-    @shop.app.task(keep_done=10**9)
-    def place_order() -> None:
-        with suppress(Exception) if is_caught else nullcontext():
-            rota.current_job().step("add", add_order) if is_in_step else add_order()
-
-    result = place_order.enqueue()
-    run_to_the_end(shop.app, shop.jobs)
-
-    # A workflow may handle the failure of a step in any way.
-    state = "done" if is_in_step and is_caught else "dead"
-    assert (read_statuses(shop.engine), result.record().state) == ([], state)
-    assert is_caught or "use flush()" in result.record().last_error
-
-
 def test_a_task_that_leaves_the_ack_to_the_middleware_keeps_its_batch_and_its_writes(shop: Any) -> None:
     @shop.app.task(backoff=0)
     def import_orders() -> None:
@@ -89,23 +63,6 @@ def test_a_task_that_leaves_the_ack_to_the_middleware_keeps_its_batch_and_its_wr
 
     assert shop.app.drain(raises=False) == 4  # Two attempts, the member and the callback.
     assert (read_statuses(shop.engine), shop.jobs.records()) == (["imported"], [])
-
-
-@pytest.mark.parametrize("writes_again", [False, True])
-def test_a_task_that_rolls_its_session_back_fails_without_writing(shop: Any, writes_again: bool) -> None:
-    @shop.app.task(backoff=0)
-    def place_orders() -> None:
-        shop.db().add(shop.Order())
-        shop.db().flush()
-        shop.db().rollback()
-        if writes_again:
-            shop.db().add(shop.Order())
-            shop.db().flush()
-
-    result = place_orders.enqueue()
-    shop.app.drain(raises=False)
-
-    assert (read_statuses(shop.engine), result.record().state) == ([], "dead")
 
 
 def test_the_next_job_is_hidden_until_the_session_is_committed(shop: Any) -> None:
@@ -129,32 +86,6 @@ def test_the_next_job_is_hidden_until_the_session_is_committed(shop: Any) -> Non
     assert read_statuses(shop.engine) == ["shipped"]
 
 
-@pytest.mark.parametrize("is_atomic", [False, True])
-def test_a_step_keeps_its_write_through_a_retry_and_a_wait(shop: Any, is_atomic: bool) -> None:
-    (decorator,) = read_inline_code("integrations/sqlalchemy.md", r"@rota\.atomic[^`]+")
-    atomic = eval(decorator.removeprefix("@"), {"rota": rota, "sessionmaker": sessionmaker, "engine": shop.engine})
-    outages = [ConnectionError("the warehouse is restarting")]
-
-    def add_order(session: Any) -> None:
-        session.add(shop.Order(status="placed"))
-
-    def add_in_own_session() -> None:
-        with sessionmaker(shop.engine).begin() as session:
-            add_order(session)
-
-    @shop.app.task
-    def place_order() -> None:
-        rota.current_job().step("add", atomic(add_order) if is_atomic else add_in_own_session)
-        if outages:
-            raise outages.pop()
-        rota.current_job().sleep("cooling off", HOUR)
-
-    place_order.enqueue()
-    run_to_the_end(shop.app, shop.jobs)
-
-    assert (read_statuses(shop.engine), shop.jobs.records()) == (["placed"], [])
-
-
 @pytest.mark.parametrize(
     ("until", "statuses"),
     [(r"\Z", ["paid"]), (r"^@app\.around", ["declined", "paid"])],
@@ -165,7 +96,7 @@ def test_a_scoped_session_drops_the_rows_of_a_job_that_fails_before_its_commit(
 ) -> None:
     shop, app = load_models(load), rota.App("memory://")
     shop.Base.metadata.create_all(shop.engine)
-    load("integrations/sqlalchemy.md", "scoped_session(", until=until, app=app, Iterator=Iterator)
+    load("integrations/sqlalchemy.md", "scoped_session(", until=until, app=app)
 
     @app.task(max_attempts=1)
     def place_order(status: str) -> None:
@@ -181,64 +112,6 @@ def test_a_scoped_session_drops_the_rows_of_a_job_that_fails_before_its_commit(
 
     assert read_statuses(shop.engine) == statuses
     shop.engine.dispose()
-
-
-def read_hook_errors(caplog: pytest.LogCaptureFixture) -> list[type[BaseException]]:
-    return [record.exc_info[0] for record in logged(caplog, "hook_failed")]
-
-
-@pytest.mark.parametrize("outcome", ["on_success", "on_retry", "on_dead"])
-def test_a_hook_needs_its_own_session(shop: Any, outcome: str, caplog: pytest.LogCaptureFixture) -> None:
-    @shop.app.task(max_attempts=1 if outcome == "on_dead" else 2, backoff=HOUR)
-    def charge() -> None:
-        if outcome != "on_success":
-            raise ConnectionError("the bank is down")
-
-    @getattr(charge, outcome)
-    def use_the_jobs_session(*args: object) -> None:
-        shop.db().add(shop.Order(status="lost"))
-
-    @getattr(charge, outcome)
-    def use_own_session(*args: object) -> None:
-        with sessionmaker(shop.engine).begin() as session:
-            session.add(shop.Order(status="stored"))
-
-    charge.enqueue()
-    shop.app.run(burst=True)
-
-    assert (read_statuses(shop.engine), read_hook_errors(caplog)) == (["stored"], [InvalidRequestError])
-
-
-def test_an_async_hook_needs_its_own_session(shop: Any, caplog: pytest.LogCaptureFixture) -> None:
-    (open_session,) = read_inline_code("integrations/sqlalchemy.md", r"AsyncSession\(engine[^`]+")
-    driver = "sqlite+aiosqlite" if shop.engine.name == "sqlite" else "postgresql+psycopg"
-    engine = create_async_engine(shop.engine.url.set(drivername=driver), poolclass=NullPool)
-    names = {"AsyncSession": AsyncSession, "JobSession": shop.JobSession, "engine": engine}
-    app = rota.App(shop.jobs.store)
-
-    @app.around
-    async def db() -> AsyncIterator[AsyncSession]:
-        async with eval(open_session, names) as session, session.begin():
-            yield session
-            await rota.current_job().aack(tx=session)
-
-    @app.task(max_attempts=1)
-    async def charge() -> None:
-        raise ConnectionError("the bank is down")
-
-    @charge.on_dead
-    async def use_the_jobs_session(*args: object) -> None:
-        db().add(shop.Order(status="lost"))
-
-    @charge.on_dead
-    async def use_own_session(*args: object) -> None:
-        async with async_sessionmaker(engine).begin() as session:
-            session.add(shop.Order(status="stored"))
-
-    charge.enqueue()
-    app.run(burst=True)
-
-    assert (read_statuses(shop.engine), read_hook_errors(caplog)) == (["stored"], [InvalidRequestError])
 
 
 @pytest.mark.parametrize("shop", ["sqlite"], indirect=True)

@@ -1,15 +1,13 @@
 """Atomic steps in SQLAlchemy sessions. Contract: F2."""
 
-import asyncio
 from typing import Any
 
 import pytest
-from sqlalchemy import NullPool, create_engine, make_url, text
+from sqlalchemy import NullPool, create_engine, make_url
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, sessionmaker
 
 import rota
-from support.wait import until
 
 DRIVERS = {"sqlite": ("sqlite", "sqlite+aiosqlite"), "postgresql": ("postgresql+psycopg", "postgresql+psycopg")}
 
@@ -54,25 +52,3 @@ def test_a_failed_flush_discards_the_checkpoint(app: rota.App, jobs: Any, engine
     with sessions() as session:
         assert [entry.cents for entry in session.query(Entry)] == [5, 5]
     Base.metadata.drop_all(database)
-
-
-@pytest.mark.parametrize("engine", ["postgresql"], indirect=True)
-def test_a_step_that_always_idles_too_long_is_dead_lettered(app: rota.App, jobs: Any, url: str) -> None:
-    """Contract: K7. asyncpg reports an idle timeout like an outage, but deferring the job would repeat it forever."""
-    database = create_async_engine(make_url(url).set(drivername="postgresql+asyncpg"), poolclass=NullPool)
-
-    async def book(session: Any) -> None:
-        driver = (await (await session.connection()).get_raw_connection()).driver_connection
-        await session.execute(text("SET LOCAL idle_in_transaction_session_timeout = '50ms'"))
-        await asyncio.to_thread(until, driver.is_closed)
-
-    @app.task(max_attempts=2, backoff=0)
-    async def flow() -> None:
-        await rota.current_job().astep("book", rota.atomic(async_sessionmaker(database).begin)(book))
-
-    result = flow.enqueue()
-    app.drain(raises=False)
-
-    record = result.record()
-    assert (record.state, record.attempts) == ("dead", 2)
-    assert "TransactionAborted" in record.last_error

@@ -1,0 +1,205 @@
+"""The session of one job or hook, and those of its steps."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from sqlalchemy import event
+from sqlalchemy.orm import Session
+
+from rota.client.session import Tx, running_job
+from rota.contrib.sqlalchemy import activity
+from rota.contrib.sqlalchemy.guards import SessionParticipant, to_sync
+from rota.contrib.sqlalchemy.isolation import Isolation
+from rota.errors import LeaseLost, TransactionError
+from rota.tasks.participants import Step, current_step
+from rota.tasks.workflows.definitions import UsageError
+from rota.tasks.workflows.run import job_of_hook
+
+_MOVE_WRITES = "move those writes into a step, or after the last step or wait"
+
+
+class Database:
+    """Opens sessions, and knows whether a job's store is in their database."""
+
+    def __init__(self, factory: Callable[..., Any]) -> None:
+        self._factory = factory
+        self._last_answer: tuple[object, bool] = None, False
+
+    def open_session(self) -> Any:
+        """Return a session that raises once it is closed, instead of beginning a transaction that nothing commits."""
+        return self._factory(close_resets_only=False)
+
+    def holds(self, job: Any, session: Session) -> bool:
+        """Return whether the job can be settled in the session. A test may swap the store or the engine."""
+        store = job.context.session
+        question = store.engine.store_id, session.bind
+        asked, answer = self._last_answer
+        if asked != question:
+            try:
+                store.scope(session, is_async=False, read_only=True).bind(job.context.engine).get(job.claim.id)
+                answer = True
+            except TypeError:  # The store is in another kind of database.
+                answer = False
+            except TransactionError as error:
+                if not error.wrong_database:
+                    raise
+                answer = False
+            self._last_answer = question, answer
+        return answer
+
+
+@dataclass
+class _Use:
+    """The session of a job or step, and whether that has asked for it."""
+
+    session: Any
+    is_requested: bool = False
+
+    @property
+    def is_used(self) -> bool:
+        return self.is_requested or to_sync(self.session).in_transaction()
+
+
+class JobSession(SessionParticipant):
+    """Commits a job's writes with its ack, and a step's with its checkpoint.
+
+    A step borrows the job's session, so that it can change the rows that the task has loaded. It gets its own if it is
+    parallel, or if the task has writes of its own, which must not commit yet because a replay would repeat them.
+    """
+
+    def __init__(self, database: Database) -> None:
+        super().__init__(database.open_session())
+        self._database = database
+        self._job = running_job.get()
+        self._is_hook = job_of_hook.get() is self._job
+        self._use = _Use(self._value)
+        self._isolation: Isolation | None = None
+        self._may_commit = self._is_hook
+        self._is_guarded = False
+
+    def value(self) -> Any:
+        if not self._is_guarded:  # Not before, because a listener costs more than a job that has no use for it.
+            self._is_guarded = True
+            event.listen(self._session, "before_commit", self._check_commit)
+        step = current_step.get()
+        use = step.state.get(self, self._use) if step else self._use
+        use.is_requested = True
+        return use.session
+
+    def _check_commit(self, session: Session) -> None:
+        if not (self._may_commit or session.in_nested_transaction() or self._job.settled_as):
+            raise UsageError(
+                "the job's session commits when the job ends, because a retry would repeat the writes before an "
+                "earlier commit: call flush() instead, or move the writes into a step"
+            )
+
+    @contextmanager
+    def _allowing_commits(self) -> Iterator[None]:
+        before, self._may_commit = self._may_commit, True
+        try:
+            yield
+        finally:
+            self._may_commit = before
+
+    def prepare(self, *, is_parallel: bool) -> None:
+        session, self._isolation = self._session, None
+        with self._allowing_commits():
+            activity.release_connections(session)
+        if not is_parallel and not session.in_transaction():
+            return
+        has_written = activity.read_state(session) == "written"
+        if has_written and session.get_bind().dialect.name == "sqlite" and self._database.holds(self._job, session):
+            raise UsageError(f"the task's writes hold SQLite's lock, which a step or wait needs: {_MOVE_WRITES}")
+        # New rows that await a flush are the only writes that cannot collide with a step's.
+        has_conflict = has_written or session.deleted or any(map(session.is_modified, session.dirty))
+        self._isolation = Isolation(session, _MOVE_WRITES if has_conflict else None)
+
+    @contextmanager
+    def step(self, step: Step) -> Iterator[Callable[[], Tx]]:
+        isolation, is_joined = self._isolation, False
+
+        def finish() -> Tx:
+            nonlocal is_joined
+            if isolation:
+                isolation.check(step)
+            if use.is_used and not step.is_atomic:
+                is_joined = self._join_or_commit(session, may_join=step.may_join)
+            return use.session if is_joined else None
+
+        with self._open_for(step) as value:
+            use = step.state[self] = _Use(value)
+            session = to_sync(value)
+            yield finish
+            if step.is_atomic and activity.has_uncommitted_writes(session):
+                raise UsageError(f"{step.label} is atomic, so it must write through the session that it is passed")
+            if session.in_transaction():
+                session.commit()
+
+    @contextmanager
+    def _open_for(self, step: Step) -> Iterator[Any]:
+        if self._isolation is None:
+            try:
+                with self._allowing_commits():
+                    yield self._value
+            except BaseException:
+                self._session.rollback()
+                raise
+        else:
+            value = self._database.open_session()
+            with to_sync(value) as session:
+                self._isolation.watch(step, session)
+                yield value
+
+    def after_parallel(self) -> None:
+        activity.expire_rows(self._session)
+
+    def _join_or_commit(self, session: Session, *, may_join: bool) -> bool:
+        """Return True if Rota's write can join the session. Otherwise commit first, so that no crash loses writes."""
+        session.flush()
+        if may_join and self._database.holds(self._job, session):
+            return True
+        if self._job.is_lost and not self._job.is_settled:
+            raise LeaseLost(f"job {self._job.claim.id} has timed out or lost its lease, so its writes are rolled back")
+        session.commit()
+        return False
+
+    def begin_ack(self, *, may_join: bool) -> Tx:
+        step = current_step.get()
+        if not self._use.is_used or self._job.is_lost or self._job.settled_as or (step and self in step.state):
+            return None  # There is nothing to commit, or the ack is going to fail.
+        with self._allowing_commits():
+            return self._value if self._join_or_commit(self._session, may_join=may_join) else None
+
+    def end_ack(self, *, is_acked: bool) -> None:
+        if is_acked:
+            self.commit()
+        else:
+            self._session.rollback()
+
+    def finish(self) -> bool:
+        """End the writes of a task or hook that has returned. If this returns True, ack in the session and commit."""
+        job = self._job
+        if not self._use.is_used:
+            return False
+        if not self._is_hook and job.settled_as in (None, "ack"):
+            with self._allowing_commits():
+                return self._join_or_commit(self._session, may_join=True)
+        # A handler that has asked for a retry outside the session is going to write again.
+        if self._is_hook or job.settled_as == "fail" or job.was_settled_in(self._value):
+            self.commit()
+        return False
+
+    def commit(self) -> None:
+        """Commit the job's session."""
+        with self._allowing_commits():
+            self._session.commit()
+
+    def close(self) -> None:
+        """Discard whatever has not been committed."""
+        self._session.close()
+        if self._is_guarded:  # The listener closes a reference cycle, which would keep the job's payload alive.
+            event.remove(self._session, "before_commit", self._check_commit)
