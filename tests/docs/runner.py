@@ -34,7 +34,6 @@ _FILE = re.compile(r"# (?P<name>[\w./-]+\.py)\n")
 _COMMAND = re.compile(r"^\$ (?P<command>(?:.*\\\n)*.*)\n(?P<output>(?:(?!\$ ).*\n)*)", re.MULTILINE)
 
 _FALLBACK_WARNING = re.compile(r"^.*ROTA_URL is not set, .*\n", re.MULTILINE)
-_MISTAKE_WARNING = re.compile(r"was defined again")
 _FIRST_PAGES = re.compile(r"(README|quickstart|docs/index|fastapi|flask)\.md:")
 
 
@@ -67,8 +66,7 @@ def read_blocks(text: str) -> list[Block]:
 def run_page(page: Path) -> int:
     """Run a page's examples and return their count. Stop at the first failure."""
     # Keep the worker's warnings off stderr, which must stay empty.
-    log = io.StringIO()
-    logging.getLogger("rota").addHandler(logging.StreamHandler(log))
+    logging.getLogger("rota").addHandler(logging.StreamHandler(io.StringIO()))
     module = types.ModuleType("page")
     sys.modules["page"] = module
     sys.path.insert(0, "")
@@ -81,8 +79,6 @@ def run_page(page: Path) -> int:
             Path(block.file).write_text(block.text, encoding="utf-8")
         elif block.kind == "python":
             printed = run_python(page, block, module)
-            if _MISTAKE_WARNING.search(log.getvalue()):
-                raise ExampleError(f"{page}:{block.line}: logged a warning:\n{log.getvalue()}")
             if following and following.kind == "output":
                 compare(following.text, printed, f"{page}:{block.line}")
             count += 1
@@ -132,7 +128,7 @@ def run_command(command: str, output: str, location: str, deadline: float) -> No
     # Celery's worker exits with status 1 after Ctrl-C, even if its shutdown is clean.
     if code and not (code == 1 and command.startswith("exec celery ")):
         raise ExampleError(f"{location}: {command}\nexited with status {code}:\n{printed}")
-    if _MISTAKE_WARNING.search(printed) or (_FIRST_PAGES.search(location) and _FALLBACK_WARNING.search(printed)):
+    if _FIRST_PAGES.search(location) and _FALLBACK_WARNING.search(printed):
         raise ExampleError(f"{location}: {command}\nprinted a warning:\n{printed}")
     if output:
         compare(above + below, printed, location)

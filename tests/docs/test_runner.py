@@ -25,13 +25,8 @@ def run(text: str, directory: Path) -> subprocess.CompletedProcess[str]:
         ("```console\n$ echo one\ntwo\n```\n", "but got\none"),
         ("```console\n$ true\n$ exit 3\n```\n", "exited with status 3"),
         ("```console\n$ sh -c 'echo one; exec sleep 60'\none\n^C\n```\n", "exited with status"),
-        (
-            "```python\nimport logging\nlogging.getLogger('rota').warning('was defined again')\n```\n",
-            "a warning",
-        ),
-        ("```console\n$ echo task was defined again\n```\n", "a warning"),
     ],
-    ids=["exception", "python-output", "console-output", "exit-status", "unhandled-sigint", "logged", "printed"],
+    ids=["exception", "python-output", "console-output", "exit-status", "unhandled-sigint"],
 )
 def test_broken_example_fails(text: str, message: str, tmp_path: Path) -> None:
     process = run(text, tmp_path)

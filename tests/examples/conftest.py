@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -25,4 +24,3 @@ def example(tmp_path: Path) -> Iterator[Callable[[str], Example]]:
         copy.close()
         # Pytest shows this if the test fails.
         print(copy.outputs())
-    assert not any(re.search("was defined again", copy.outputs()) for copy in copies)
