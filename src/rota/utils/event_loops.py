@@ -21,10 +21,10 @@ def running_task() -> asyncio.Task[Any] | None:
 def is_on_event_loop() -> bool:
     """Return whether this thread is running an event loop."""
     try:
-        sys.modules["asyncio"].get_running_loop()
-    except (KeyError, AttributeError, RuntimeError):  # Another thread may still be importing it.
+        # asyncio exports this variant for event loops. It raises no exception, which would slow every job down.
+        return sys.modules["asyncio"]._get_running_loop() is not None  # noqa: SLF001
+    except (KeyError, AttributeError):  # Another thread may still be importing it.
         return False
-    return True
 
 
 def forget_running_loop() -> None:
