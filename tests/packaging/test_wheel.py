@@ -12,6 +12,7 @@ from zipfile import ZipFile
 
 import pytest
 from commands import ROOT, run
+from packaging.requirements import Requirement
 
 SOURCE = ROOT / "src"
 pytestmark = pytest.mark.long
@@ -105,6 +106,20 @@ def test_metadata(wheel: Path, metadata: Message) -> None:
     assert all("extra ==" in line for line in required if line.startswith(("psycopg", "redis", "starlette", "django")))
     assert re.search(r"\[console_scripts\]\s+rota = rota\.cli:main", entry_points)
     assert re.search(r"\[pytest11\]\s+rota = rota\.testing\.plugin", entry_points)
+
+
+@pytest.mark.parametrize(
+    "excluded",
+    [
+        *("cronsim 2.8", "starlette 1.5.0"),
+        *("asgiref 4", "cronsim 3", "django 7", "django-tasks 1", "psycopg 4", "psycopg-pool 4", "pydantic 3"),
+        "redis 9",
+    ],
+)
+def test_faulty_and_unknown_major_versions_are_excluded(metadata: Message, excluded: str) -> None:
+    name, version = excluded.split()
+    requirements = map(Requirement, metadata.get_all("Requires-Dist"))
+    assert {version in each.specifier for each in requirements if each.name == name} == {False}
 
 
 def test_advice_names_this_distribution_and_its_extras(metadata: Message) -> None:
