@@ -61,6 +61,17 @@ BEGIN
     RETURN QUERY SELECT * FROM unnest(v_samples);
 END $$;
 
+-- Changes nothing and waits for no lock, but commits like any write. A transaction that has written nothing to the WAL
+-- would not wait for a synchronous standby.
+CREATE OR REPLACE FUNCTION probe_write() RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    v_id pg_catalog.text := gen_random_uuid();
+BEGIN
+    INSERT INTO workers VALUES (v_id, 0, 0, '');
+    DELETE FROM workers WHERE id = v_id;
+    RETURN true;
+END $$;
+
 -- The columns of rota.model.rows.OverviewRow.
 CREATE OR REPLACE FUNCTION overview(p_now bigint, p_ready_limit bigint)
 RETURNS TABLE (
