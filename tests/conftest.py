@@ -276,9 +276,9 @@ def alter_database(postgres_server: Server) -> Iterator[Callable[[str, str], Non
 @pytest.fixture(scope="session")
 def valkey_server() -> Iterator[ValkeyServer]:
     """A running Valkey server."""
-    from support.valkey import Server
+    from support.valkey import APPEND_ONLY, Server
 
-    server = Server()
+    server = Server(settings=APPEND_ONLY)
     try:
         yield server
     finally:

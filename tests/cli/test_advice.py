@@ -303,7 +303,7 @@ def test_fallback_to_scripts_names_the_remedy_for_its_cause(advice: str, caplog:
         return caplog.text
 
     settings = ("--rename-command", "FUNCTION", "HIDDEN") if advice == "functions=false" else ()
-    with closing(ValkeyServer(settings=settings)) as server:
+    with closing(ValkeyServer(durable=True, settings=settings)) as server:
         url = server.url().partition("?")[0]
         if advice == "an administrator's URL":
             server.execute("ACL", "SETUSER", "shop", "on", ">secret", "~*", "&*", "+@all", "-function")

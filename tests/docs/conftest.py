@@ -12,6 +12,6 @@ from support.valkey import Server
 
 @pytest.fixture
 def redis_url() -> Iterator[str]:
-    """An empty server, with persistence enabled so that Rota prints no durability warning."""
+    """An empty server, with the persistence that a new store needs."""
     with closing(Server(durable=True)) as server:
         yield f"redis://127.0.0.1:{server.port}"

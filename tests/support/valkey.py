@@ -26,6 +26,8 @@ from support.ports import reserve_port
 from support.wait import WAIT_TIMEOUT, until
 
 OLDEST_VERSION = 7
+# These let a server accept a new store whose URL names no durability, without the cost of an fsync.
+APPEND_ONLY = ("--appendonly", "yes", "--appendfsync", "no")
 _SYNC_IMMEDIATELY = ("--repl-diskless-sync-delay", "0")
 
 
@@ -138,7 +140,7 @@ class Server:
         return replica
 
     def url(self, database: int = 0) -> str:
-        """Return the URL of a database. It suppresses the durability warning."""
+        """Return the URL of a database. It accepts a server without an append-only file."""
         options = os.environ.get("ROTA_TEST_VALKEY_OPTIONS")
         return f"valkey://127.0.0.1:{self.port}/{database}?durability=snapshot" + (f"&{options}" if options else "")
 

@@ -70,6 +70,11 @@ def test_messages_about_the_aof_lead_to_the_guide(
 ) -> None:
     with closing(Server()) as server:
         url = f"redis://127.0.0.1:{server.port}"
+        with pytest.raises(rota.EngineUnavailable, match='under "Persistence" in the Redis guide') as refusal:
+            rota.open(url)
+        assert "CONFIG REWRITE" not in str(refusal.value)
+        with rota.open(server.url()) as store:
+            store.queue("emails").enqueue(1)
         rota.open(url).close()
         with pytest.raises(rota.EngineUnavailable) as refusal:
             rota.open(f"{url}?durability=full")

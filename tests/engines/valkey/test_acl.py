@@ -82,9 +82,11 @@ def test_the_documented_user_is_denied_nothing(valkey_server: Server, valkey_url
         assert queue.ack_batch(queue.claim_batch("worker", 5), "worker") == 1
         store.notify("news", "sent")
         assert next(listener) == "sent"
+        assert valkey_server.execute("ACL", "LOG") == []
         assert store.diagnostics()["server_version"]
 
-    assert valkey_server.execute("ACL", "LOG") == []
+    (denial,) = valkey_server.execute("ACL", "LOG")
+    assert b"config|get" in denial  # The guide names this exception, which only the diagnostics meet.
 
 
 def test_opening_names_the_missing_commands(grant: Grant) -> None:

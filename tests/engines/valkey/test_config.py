@@ -18,7 +18,7 @@ from redis.retry import Retry
 import rota
 from support.ports import reserve_port
 from support.proxy import proxy
-from support.valkey import ClusterServer, Server
+from support.valkey import APPEND_ONLY, ClusterServer, Server
 from support.wait import WAIT_TIMEOUT, until
 
 
@@ -40,7 +40,8 @@ def tls_settings(port: int, certificate: Path) -> tuple[str, ...]:
 def server(certificate: Path) -> Iterator[dict[str, Any]]:
     """Placeholders for URLs of a server that listens on TCP, TLS and a Unix socket."""
     tls_port = reserve_port()
-    with closing(Server(settings=(*tls_settings(tls_port, certificate), "--unixsocket", "socket"))) as server:
+    settings = (*APPEND_ONLY, *tls_settings(tls_port, certificate), "--unixsocket", "socket")
+    with closing(Server(settings=settings)) as server:
         server.execute("ACL", "SETUSER", "shop", "on", ">s3cret", "~*", "&*", "+@all")
         yield {"port": server.port, "tls": tls_port, "socket": server.folder / "socket", "ca": certificate}
 

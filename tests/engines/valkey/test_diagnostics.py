@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import socketserver
+import threading
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -23,13 +25,6 @@ def server() -> Iterator[Server]:
         yield server
 
 
-def test_missing_append_only_file_is_logged_once(server: Server, caplog: pytest.LogCaptureFixture) -> None:
-    for _ in range(2):
-        rota.open(server.url().partition("?")[0]).close()
-
-    assert caplog.text.count("CONFIG SET appendonly yes") == 1
-
-
 def test_full_durability_needs_fsync_always(server: Server) -> None:
     url = server.url().replace("snapshot", "full")
     with pytest.raises(rota.EngineUnavailable, match=r"snapshots only.*appendfsync always"):
@@ -40,6 +35,40 @@ def test_full_durability_needs_fsync_always(server: Server) -> None:
 
     server.execute("CONFIG", "SET", "appendfsync", "always")
     rota.open(url).close()
+
+
+def test_full_durability_needs_fsync_during_rewrites() -> None:
+    with closing(Server(durable=True, settings=("--no-appendfsync-on-rewrite", "yes"))) as server:
+        url = server.url().replace("snapshot", "full")
+        with pytest.raises(rota.EngineUnavailable, match="CONFIG SET no-appendfsync-on-rewrite no") as caught:
+            rota.open(url)
+        assert caught.value.permanent
+        with rota.open(server.url()) as store:
+            (warning,) = find_problems(store.diagnostics())
+            assert "CONFIG SET no-appendfsync-on-rewrite no" in warning
+
+        server.execute("CONFIG", "SET", "no-appendfsync-on-rewrite", "no")
+        rota.open(url).close()
+
+
+@pytest.mark.parametrize(("scheme", "path"), [("redis", "/0"), ("redis", "/1?client_name=a"), ("redis+cluster", "")])
+def test_protected_mode_shows_the_servers_reason(scheme: str, path: str) -> None:
+    class Deny(socketserver.BaseRequestHandler):
+        """Does what a server in protected mode does to a client on another machine."""
+
+        def handle(self) -> None:
+            self.request.sendall(b"-DENIED Redis is running in protected mode\r\n")
+            self.request.close()
+
+    with socketserver.TCPServer(("127.0.0.1", 0), Deny) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            for _ in range(20):  # The close races with the client's first commands.
+                with pytest.raises(rota.EngineUnavailable, match=r"DENIED .* protected mode") as caught:
+                    rota.open(f"{scheme}://127.0.0.1:{server.server_address[1]}{path}")
+                assert caught.value.permanent
+        finally:
+            server.shutdown()
 
 
 @pytest.mark.parametrize("rule", ["-config", "-@dangerous"])
@@ -87,6 +116,8 @@ def test_unsuitable_server_is_refused(server: Server, command: str, message: str
         ({"redis_version": "7.2.4", "valkey_version": "9.1.0"}, True),
         ({"redis_version": "7.0.15", "maxmemory_policy": "allkeys-lfu"}, False),
         ({"redis_version": "7.0.15", "maxmemory_policy": "volatile-lru"}, True),
+        ({"redis_version": "7.0.15", "arch_bits": "32"}, False),
+        ({"redis_version": "7.0.15", "arch_bits": "64"}, True),
     ],
 )
 def test_supported_servers(info: dict[str, str], is_supported: bool) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import signal
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -59,6 +60,41 @@ def test_only_replicated_writes_are_confirmed(
 
         assert queue.stats().pending == 2
     assert payloads(replica) == ["confirmed"]
+
+
+@pytest.mark.parametrize("name", ["signal", "cancel", "purge", "resume", "configure", "duplicate"])
+def test_a_repeated_call_waits_for_the_replicas_too(
+    primary: Server, replica: Server, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    with rota.open(primary.url(), replicas=1) as store:
+        queue = store.queue("mail")
+        job_id = queue.enqueue("job")
+        queue.pause()
+        call = {
+            "signal": lambda: queue.signal(job_id, "paid", True),
+            "cancel": lambda: queue.cancel(job_id),
+            "purge": lambda: queue.purge("pending"),
+            "resume": queue.resume,
+            "configure": lambda: queue.context.engine.configure({"max_running": 1}),
+            "duplicate": lambda: queue.enqueue("job", unique_key="key", on_conflict="raise"),
+        }[name]
+        replica.process.send_signal(signal.SIGSTOP)  # It stays connected, but confirms nothing.
+        monkeypatch.setattr("rota.engines.valkey.executor.REPLICATION_TIMEOUT", 0.05)
+        with pytest.raises(rota.OutcomeUnknown):
+            call()
+        store.session.engine.executor.reset()  # The repeat may get any connection.
+
+        with pytest.raises(rota.OutcomeUnknown, match="0 of 1 replicas"):
+            call()
+
+
+def test_clearing_a_replicated_store_leaves_no_extra_key(primary: Server, replica: Server) -> None:
+    with rota.open(primary.url(), replicas=1) as store:
+        store.queue("mail").enqueue("job")
+        store.queue("imports", partitions=2).enqueue("job")
+        store.session.engine.transfer.clear()
+
+    assert {key.rpartition(b":")[2] for key in primary.execute("KEYS", "*")} == {b"id_sequence"}
 
 
 def test_ways_to_address_sentinels(primary: Server, sentinel: Sentinel) -> None:

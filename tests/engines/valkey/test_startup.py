@@ -78,6 +78,8 @@ def test_open_waits_out_a_short_load(monkeypatch: pytest.MonkeyPatch, caplog: py
 
     monkeypatch.setattr("rota.engines.valkey.executor.back_off", pause)
     with closing(Server()) as server:
+        with rota.open(server.url()) as store:
+            store.queue("mail").enqueue("before the reboot")
         server.start_loading()
         with rota.open(server.url().partition("?")[0]) as store:
             assert store.queue("mail").enqueue("x")

@@ -10,6 +10,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from itertools import chain, repeat, takewhile
 from types import SimpleNamespace
 from typing import Any
@@ -389,3 +390,19 @@ def test_waiting_for_a_key_does_not_list_the_queues_locks(valkey_url: str) -> No
         assert isinstance(threads.submit(wait).exception(WAIT_TIMEOUT), rota.EngineBusy)
         commands = list(takewhile(lambda line: marker not in line, (each["command"] for each in monitor.listen())))
     assert not [command for command in commands if re.fullmatch(r"ZRANGE \S*digests:locks 0 -1", command)]
+
+
+def test_concurrent_calls_in_one_transaction_take_turns(valkey_url: str) -> None:
+    async def gather_signals(store: rota.AsyncStore) -> list[bool]:
+        queue = store.queue("orders")
+        job_id = await queue.enqueue("order")
+        async with store.transaction() as tx:
+            return await asyncio.gather(*(queue.signal(job_id, "go", value, tx=tx) for value in range(4)))
+
+    with rota.open(valkey_url) as store, ThreadPoolExecutor(4) as threads:
+        queue = store.queue("orders")
+        for _ in range(10):
+            assert sum(asyncio.run(gather_signals(store.as_async()))) == 1
+            job_id = queue.enqueue("order")
+            with store.transaction() as tx:
+                assert sum(threads.map(partial(queue.signal, job_id, "go", tx=tx), range(4))) == 1

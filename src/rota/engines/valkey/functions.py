@@ -25,7 +25,7 @@ logger = logging.getLogger("rota.valkey")
 DENY_OOM = frozenset({"enqueue", "start_batch", "replace_schedule", "fire_schedule", "commit", "load"})
 # These fail unless the replicas confirm them. If a failover loses any other write, work is repeated but none is lost.
 CONFIRMED = frozenset(
-    {"enqueue", "start_batch", "signal", "commit"}
+    {"enqueue", "start_batch", "signal", "commit", "confirm"}
     | {"set_options", "define_limit", "replace_schedule", "pause", "resume", "run_now", "redrive"}
     | {"cancel", "request_cancel", "cancel_children", "cancel_batch", "purge"}
     | {"load", "advance_sequence", "clear_queue", "clear_store"}
@@ -34,12 +34,15 @@ CONFIRMED = frozenset(
 LOCKING = frozenset({"prepare_enqueue", "prepare_signal", "prepare_cancel", "lock_leases"})
 # Workers call the confirmed functions under a second name, which is in none of these sets.
 BY_WORKER = "_by_worker"
+# The flags of each kind of script.
+_ACCESS_FLAGS = {"deny-oom": "", "allow-oom": " flags=allow-oom", "no-writes": " flags=no-writes"}
 MAX_IDLE_SECONDS = 7 * 86_400
 _LOAD_REMEDIES = {
     "NOPERM": (
         "To use functions, run `rota migrate` with an administrator's URL for this store, and restart this process"
     ),
     "OOM": "To use functions, drain the queues or raise maxmemory, and restart this process",
+    "MISCONF": "To use functions, let the server write to its disk again, and restart this process",
 }
 
 
@@ -55,22 +58,27 @@ class Functions:
         self._as_scripts = as_scripts
         self._is_cluster = is_cluster
 
-    def command(self, name: str, values: Sequence[Any]) -> list[Any]:
-        """Return the command that calls a function. `values` are a key prefix and the arguments."""
+    def command(self, name: str, values: Sequence[Any], *, read_only: bool = False) -> list[Any]:
+        """Return the command that calls a function. `values` are a key prefix and the arguments.
+
+        With `read_only`, a query runs even while the server refuses writes, but without running the due timers first.
+        """
         prefix, *arguments = values
         # A function must not run while its slot is migrating, because it would see only some of its keys. Declaring
         # two keys that never exist makes both nodes refuse it until the migration is complete.
         keys = [prefix, f"{prefix}absent"] if self._is_cluster else [prefix]
         if self._as_scripts:
-            digest = _script_digest(name in DENY_OOM)
+            digest = _script_digest("no-writes" if read_only else "deny-oom" if name in DENY_OOM else "allow-oom")
             return ["EVALSHA", digest, len(keys), *keys, *arguments, name.removesuffix(BY_WORKER)]
+        if read_only:
+            return ["FCALL", f"{library_name()}_read_only", len(keys), *keys, *arguments, name]
         return ["FCALL", f"{library_name()}_{name}", len(keys), *keys, *arguments]
 
     def load(self, send: Callable[..., Any]) -> None:
         """Load the functions into a server. Other processes may be doing the same."""
         if self._as_scripts:
-            for deny_oom in (True, False):
-                send("SCRIPT", "LOAD", _script(deny_oom))
+            for access in _ACCESS_FLAGS:
+                send("SCRIPT", "LOAD", _script(access))
             return
         try:
             send("FUNCTION", "LOAD", _library())
@@ -114,6 +122,10 @@ def _library() -> str:
             f"redis.register_function{{function_name = '{library}_{name}', flags = {{{flags}}}, "
             f"callback = function(keys, args) return dispatch('{name.removesuffix(BY_WORKER)}', keys, args) end}}"
         )
+    lines.append(
+        f"redis.register_function{{function_name = '{library}_read_only', flags = {{'no-writes'}}, "
+        "callback = function(keys, args) return dispatch(args[#args], keys, args, true) end}"
+    )
     return "\n".join(lines)
 
 
@@ -124,12 +136,12 @@ def _delete_idle_libraries(send: Callable[..., Any]) -> None:
                 send("FUNCTION", "DELETE", name)
 
 
-def _script(deny_oom: bool) -> str:
+def _script(access: str) -> str:
     """Return a script that runs the function named by its last argument."""
-    flags = "" if deny_oom else " flags=allow-oom"
-    return f"#!lua{flags}\n{_source()}\nreturn dispatch(ARGV[#ARGV], KEYS, ARGV)\n"
+    is_read_only = "true" if access == "no-writes" else "false"
+    return f"#!lua{_ACCESS_FLAGS[access]}\n{_source()}\nreturn dispatch(ARGV[#ARGV], KEYS, ARGV, {is_read_only})\n"
 
 
 @cache
-def _script_digest(deny_oom: bool) -> str:
-    return sha1(_script(deny_oom).encode(), usedforsecurity=False).hexdigest()
+def _script_digest(access: str) -> str:
+    return sha1(_script(access).encode(), usedforsecurity=False).hexdigest()

@@ -4,8 +4,8 @@
 -- they apply any of it.
 
 -- Runs an entry point. keys[1] is the key prefix of a queue or of the store, args[1] is the request as JSON, and the
--- remaining arguments are its attachments.
-function dispatch(name, keys, args)
+-- remaining arguments are its attachments. With is_read_only, a query skips the timers and its writes are discarded.
+function dispatch(name, keys, args, is_read_only)
     local request = cjson.decode(args[1])
     now = request.now or db.server_time()
     context = {
@@ -15,9 +15,17 @@ function dispatch(name, keys, args)
         queues = {},
         job_options = {},
         buffers = {},
-        is_dry_run = false,
+        is_read_only = is_read_only,
+        is_dry_run = is_read_only,
     }
-    local reply = api[name](queues.open(keys[1]), request)
+    local queue = queues.open(keys[1])
+    if request.must_write then
+        -- WAIT only covers what its own connection has written. A repeated call finds its work done and writes nothing,
+        -- so WAIT would succeed at once, although the replicas may still lack the first call's write. They apply writes
+        -- in order, so confirming this one confirms that one too. The key has the call's hash tag.
+        db.call('SET', keys[1]:match('^[^}]*}:') .. 'last_write', util.format_int(now))
+    end
+    local reply = api[name](queue, request)
     queues.flush()
     context = nil
     return reply
@@ -27,6 +35,10 @@ end
 function idle_seconds()
     now = now or db.server_time()
     return (db.server_time() - now) / 1000000
+end
+
+-- Changes nothing, but makes the caller wait until the replicas have all earlier writes.
+function api.confirm()
 end
 
 function api.now()

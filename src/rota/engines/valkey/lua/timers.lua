@@ -109,6 +109,9 @@ end
 
 -- Runs up to CHUNK_SIZE due timers, and returns whether more may be due.
 function timers.run(queue)
+    if context.is_read_only then
+        return false
+    end
     locks.release_expired(queue)
     local has_stale_throttle = timers.has_stale_throttle(queue)
     if queue.next_timer_at > now and not has_stale_throttle then
