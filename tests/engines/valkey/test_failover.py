@@ -75,7 +75,7 @@ def test_a_repeated_call_waits_for_the_replicas_too(
             "cancel": lambda: queue.cancel(job_id),
             "purge": lambda: queue.purge("pending"),
             "resume": queue.resume,
-            "configure": lambda: queue.context.engine.configure({"max_running": 1}),
+            "configure": lambda: store.configure("mail", max_running=1),
             "duplicate": lambda: queue.enqueue("job", unique_key="key", on_conflict="raise"),
         }[name]
         replica.process.send_signal(signal.SIGSTOP)  # It stays connected, but confirms nothing.
