@@ -85,7 +85,9 @@ def test_certificate_is_verified_by_default(server: dict[str, Any], scheme: str,
 @pytest.mark.long
 def test_cluster_with_tls_and_a_password_function(certificate: Path) -> None:
     port = reserve_port()
-    with closing(ClusterServer(settings=(*tls_settings(port, certificate), "--tls-cluster", "yes"))) as node:
+    with closing(
+        ClusterServer(durable=True, settings=(*tls_settings(port, certificate), "--tls-cluster", "yes"))
+    ) as node:
         node.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         until(lambda: b"cluster_state:ok" in node.execute("CLUSTER", "INFO"))
         node.execute("CONFIG", "SET", "requirepass", "token")
