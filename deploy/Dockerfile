@@ -11,7 +11,8 @@ COPY requirements.txt *.whl ./
 RUN .venv/bin/pip install --no-cache-dir --requirement requirements.txt
 
 FROM ${BASE}
-ENV PATH=/srv/shop/.venv/bin:$PATH PYTHONUNBUFFERED=1
+# An empty ROTA_URL is an error, so a container that is not given one fails instead of filling a file of its own.
+ENV PATH=/srv/shop/.venv/bin:$PATH PYTHONUNBUFFERED=1 ROTA_URL=""
 WORKDIR /srv/shop
 COPY --from=build /srv/shop/.venv .venv
 # Add a COPY line for each of your packages.

@@ -25,7 +25,7 @@ from rota.client import options
 from rota.client._sync.protocols import Lease, Transport
 from rota.client.session import POLL_INTERVAL
 from rota.model.rules import TRANSPORT_JOB_OPTIONS
-from rota.utils import units, validation
+from rota.utils import forks, units, validation
 from rota.utils.clock import Clock, ControllableClock, clock_reader, monotonic
 from rota.utils.exports import public
 from rota.utils.generics import T, T_co
@@ -67,6 +67,7 @@ class InMemoryTransport(Transport[T]):
         self._test_clock = clock if isinstance(clock, ControllableClock) else None
         if self._test_clock is not None:
             self._test_clock.subscribe(self._on_clock_moved)
+        self._fork_guard = _ForkGuard(self._groups)
 
     def publish(self, group_id: str, event: T, priority: int = 0) -> int:
         """Append an event to a group, and return its sequence number."""
@@ -152,6 +153,8 @@ class InMemoryTransport(Transport[T]):
         length = TRANSPORT_JOB_OPTIONS.visibility if visibility is None else units.positive(visibility, "visibility")
         floor = units.MIN_PRIORITY if min_priority is None else units.priority(min_priority, "min_priority")
         timeout = units.not_negative(wait, "wait")
+        if self._fork_guard.has_copied_events:
+            raise forks.copied_jobs_error("the transport")
         if timeout and n > 0:
             return self._wait_and_lease(worker_id, n, length, floor, timeout)
         with self._lock:
@@ -281,6 +284,25 @@ class _Group:
     """The only lease that may be settled. This is the fence against stale consumers."""
     entry: tuple[Any, ...] | None = None
     """The group's current place in the `_Rotation`."""
+
+
+class _ForkGuard:
+    """Tells a forked child whether it has a copy of events that were waiting in its parent."""
+
+    def __init__(self, groups: dict[str, _Group]) -> None:
+        self.has_copied_events = False
+        self._groups = groups
+        self._is_forking = False
+        forks.watch(self)
+
+    def before_fork(self, deadline: float) -> None:
+        self._is_forking = True
+
+    def after_fork(self, *, child: bool) -> None:
+        # After a fork in C, this comes late and without `before_fork`, so the events may be the child's own.
+        if child and self._is_forking:
+            self.has_copied_events = any(len(each.events) > 1 or not each.lease for each in self._groups.values())
+        self._is_forking = False
 
 
 class _Rotation:

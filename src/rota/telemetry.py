@@ -7,6 +7,7 @@ provider, and Rota never imports OpenTelemetry before then.
 from __future__ import annotations
 
 import json
+import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -29,6 +30,17 @@ def is_enabled() -> bool:
     return not isinstance(trace.get_tracer_provider(), (trace.ProxyTracerProvider, trace.NoOpTracerProvider))
 
 
+def qualified_error_type(kind: type[BaseException]) -> str:
+    """Return the `error.type` of an exception class."""
+    return kind.__qualname__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}"
+
+
+def _server_address(store_id: str) -> str | None:
+    """Return a store's first host, socket path or Sentinel master name, or `None` if it has no server."""
+    match = re.match(r"(?:postgresql|valkey):([^,]+?)(?:,|:[\d,]+[,/]|/\d+:)", store_id)
+    return match[1] if match else None
+
+
 @contextmanager
 def _log_errors() -> Iterator[None]:
     """Keep a broken sampler, propagator or exporter from failing the job."""
@@ -45,6 +57,7 @@ class _JobSpan:
 
     _span: Span | None = None
     _token: Any = None
+    _store_id: str
 
     def _start(
         self, operation: str, queue: str, attributes: Mapping[str, Any], parent: Context | None, **options: Any
@@ -55,8 +68,10 @@ class _JobSpan:
             "messaging.system": "rota",
             "messaging.destination.name": queue,
             "messaging.operation.name": operation,
-            **{name: value for name, value in attributes.items() if value is not None},
+            "server.address": _server_address(self._store_id),
+            **attributes,
         }
+        attributes = {name: value for name, value in attributes.items() if value is not None}
         tracer = trace.get_tracer("rota", sys.modules["rota"].__version__)
         self._span = tracer.start_span(f"{operation} {queue}", parent, attributes=attributes, **options)
         self._token = context.attach(trace.set_span_in_context(self._span, parent))
@@ -81,7 +96,9 @@ class _JobSpan:
 class ProducerSpan(_JobSpan):
     """A context manager that traces an enqueue, if tracing is enabled. Store its `jobs`, which carry the context."""
 
-    def __init__(self, queue: str, jobs: Sequence[NewJob]) -> None:
+    def __init__(self, store_id: str, queue: str, jobs: Sequence[NewJob], *, is_bulk: bool) -> None:
+        self._store_id = store_id
+        self._is_bulk = is_bulk
         self._queue = queue
         self.jobs = jobs
 
@@ -92,7 +109,7 @@ class ProducerSpan(_JobSpan):
 
     def __exit__(self, error_type: type[BaseException] | None, error: BaseException | None, traceback: object) -> None:
         if self._span is not None:
-            self.end(error, None if error_type is None else error_type.__qualname__)
+            self.end(error, None if error_type is None else qualified_error_type(error_type))
 
     @_log_errors()
     def start(self) -> None:
@@ -101,7 +118,7 @@ class ProducerSpan(_JobSpan):
 
         attributes = {
             "messaging.operation.type": "send",
-            "messaging.batch.message_count": len(self.jobs) if len(self.jobs) > 1 else None,
+            "messaging.batch.message_count": len(self.jobs) if self._is_bulk else None,
         }
         self._start("enqueue", self._queue, attributes, None, kind=trace.SpanKind.PRODUCER)
         carrier: dict[str, str] = {}
@@ -117,6 +134,9 @@ class ProducerSpan(_JobSpan):
 
 class ConsumerSpan(_JobSpan):
     """The span around an attempt. It starts a new trace that links to the producer and inherits its baggage."""
+
+    def __init__(self, store_id: str) -> None:
+        self._store_id = store_id
 
     @_log_errors()
     def start(self, queue: str, claim: Claim) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Any
 
 import pytest
@@ -85,7 +85,7 @@ def test_enqueue_error_is_recorded(queue: Any, spans: Spans) -> None:
         queue.enqueue(2, unique_key="k", on_conflict="raise")
 
     _, span = spans.all("enqueue mail")
-    assert span.attributes["error.type"] == "DuplicateJob"
+    assert span.attributes["error.type"] == "rota.DuplicateJob"
     assert span.status.description.startswith("DuplicateJob: job 1 of queue 'mail'")
     assert [event.name for event in span.events] == ["exception"]
 
@@ -126,7 +126,7 @@ def claim(**options: Any) -> Claim:
 
 @contextmanager
 def processing(job: Claim, error: BaseException | None = None, error_type: str | None = None) -> Iterator[None]:
-    span = telemetry.ConsumerSpan()
+    span = telemetry.ConsumerSpan("memory:1")
     span.start("mail", job)
     yield
     span.end(error, error_type)
@@ -186,3 +186,23 @@ def test_rota_does_not_import_opentelemetry() -> None:
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout == "[]\n"
+
+
+def test_bulk_enqueue_of_one_job_has_a_count(queue: Any, spans: Spans) -> None:
+    queue.enqueue_many([1])
+    app = rota.App("memory://")
+    app.enqueue_many([app.by_name("send").item()])
+
+    assert spans.one("enqueue mail").attributes["messaging.batch.message_count"] == 1
+    assert spans.one("enqueue default").attributes["messaging.batch.message_count"] == 1
+
+
+def test_spans_name_the_server(url: str, engine: str, spans: Spans) -> None:
+    with closing(rota.App(url)) as app:
+        app.task(lambda: None, name="send").enqueue()
+        app.run(burst=True)
+
+    for name in "enqueue default", "process default":
+        assert spans.one(name).attributes.get("server.address") == (
+            "127.0.0.1" if engine in ("postgresql", "valkey") else None
+        )

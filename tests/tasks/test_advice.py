@@ -140,7 +140,7 @@ def test_resending_raw_jobs_to_their_own_queue_strands_no_job(
 
 
 @pytest.mark.long
-def test_separating_environments_strands_no_job(empty_postgres_url: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_separating_environments_strands_no_job(empty_postgres_url: str) -> None:
     """Contract: K17."""
     calls = []
 
@@ -150,12 +150,13 @@ def test_separating_environments_strands_no_job(empty_postgres_url: str, caplog:
             app.run(burst=True)
             mail.enqueue(environment)
 
-    work_and_enqueue("production")
+    with closing(rota.App(empty_postgres_url, migrate=True)) as earlier:
+        earlier.by_name("mail").enqueue(sender="production")
+    with pytest.raises(ValueError, match="in the one that must keep them, and give each of the others a new schema"):
+        work_and_enqueue("production")
     work_and_enqueue("staging", schema="staging_jobs")
     work_and_enqueue("production", schema="rota")
 
-    (warning,) = logged(caplog, "search_path_ignored")
-    assert "rota in the one that must keep them, and give each of the others a new schema" in warning.getMessage()
     assert calls == [("production", "production")]
 
 

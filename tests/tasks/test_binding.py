@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -96,24 +97,23 @@ def test_an_open_store_must_have_the_codec_if_it_is_durable(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(("url", "name"), [(POSTGRES, "schema"), (REDIS, "prefix"), (REDIS, "global_keyprefix")])
-def test_a_dropped_namespace_is_reported(
-    url: str, name: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_dropped_namespace_is_refused(url: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ROTA_URL", url.replace("://", "://ada:hunter2@"))
-    rota.App(url, **{name: "staging"}).bind(None)
+    app = rota.App(url, **{name: "staging"})
 
-    (message,) = caplog.messages
-    assert f"add {name}=staging to that URL" in message
-    assert "hunter2" not in message
+    for _ in range(2):  # A refusal leaves the app as it was.
+        with pytest.raises(ValueError, match=f"add {name}=staging to that URL") as refusal:
+            app.bind(None)
+    assert "hunter2" not in str(refusal.value)
 
-    rota.App(url, **{name: "staging"}).bind(f"{url}?{name}=staging")
-    assert len(caplog.messages) == 1
+    app.bind(f"{url}?{name}=staging")
+    advised = re.search(r"add (\S+) to keep the jobs", str(refusal.value))[1]
+    rota.App(url, **{name: "staging"}).bind(f"{url}?{advised}")
 
 
-def test_a_dropped_prefix_is_reported_for_a_client(caplog: pytest.LogCaptureFixture) -> None:
-    rota.App(REDIS, prefix="staging").bind(redis.Redis.from_url(REDIS))
-
-    assert len(caplog.messages) == 1
+def test_a_dropped_prefix_is_refused_for_a_client() -> None:
+    with pytest.raises(ValueError, match="prefix does not carry over to a Redis client"):
+        rota.App(REDIS, prefix="staging").bind(redis.Redis.from_url(REDIS))
 
 
 @pytest.mark.parametrize(

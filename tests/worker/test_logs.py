@@ -169,28 +169,9 @@ def test_worker_names_its_store(
     """Contract: K17."""
     monkeypatch.chdir(tmp_path)
     caplog.set_level(logging.INFO, "rota")
-    run_once(rota.App("sqlite:///search_path.db"))
+    run_once(rota.App("sqlite:///jobs.db"))
 
-    assert [record.store for record in logged(caplog, "worker_started")] == [f"sqlite:{tmp_path / 'search_path.db'}"]
-    assert not logged(caplog, "search_path_ignored")
-
-
-@pytest.mark.long
-def test_search_path_without_a_schema_is_reported(postgres_url: str, caplog: pytest.LogCaptureFixture) -> None:
-    """Contract: K17."""
-    cases: list[tuple[str, dict[str, Any], int]] = [
-        ("options=-c%20search_path%3Dstaging", {}, 1),
-        ("currentSchema=staging", {}, 1),
-        ("", {"search_path": "staging"}, 1),
-        ("search_path=staging&schema=rota", {}, 0),
-        ("search_path=staging", {"schema": "rota"}, 0),
-        ("options=-c%20jit%3Doff&application_name=search_path", {}, 0),
-    ]
-    for query, options, warnings in cases:
-        caplog.clear()
-        run_once(rota.App(f"{postgres_url}{'&' if '?' in postgres_url else '?'}{query}", **options))
-
-        assert len(logged(caplog, "search_path_ignored")) == warnings, (query, options)
+    assert [record.store for record in logged(caplog, "worker_started")] == [f"sqlite:{tmp_path / 'jobs.db'}"]
 
 
 def run_once(app: rota.App) -> None:

@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING
 from rota.utils.units import SECOND
 
 if TYPE_CHECKING:
+    from zoneinfo import ZoneInfo
+
     from cronsim import CronSim
 
 _ALIASES = {
@@ -25,6 +27,8 @@ _ALIASES = {
     "@monthly": "0 0 1 * *",
     "@yearly": "0 0 1 1 *",
 }
+_SYNONYMS = {"@annually": "@yearly", "@midnight": "@daily"}
+_RANGE_TO_SUNDAY = re.compile(r"(?i)\b(mon|tue|wed|thu|fri|sat|[1-6])-(?:sun|0)\b")
 _FIELD_SIZES = 60, 24, 31, 12, 7
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _DAY = timedelta(days=1)
@@ -38,6 +42,23 @@ Trigger = Callable[[int], int]
 def every(interval: int, since: int) -> Trigger:
     """Return a trigger that fires at a fixed interval, counted from `since`."""
     return lambda after: since + max((after - since) // interval + 1, 1) * interval
+
+
+def normalize(expression: str) -> str:
+    """Return an expression in the form to store, which cronsim and workers of every version can read."""
+    expression = expression.strip()
+    if len(fields := expression.split()) == 5:
+        # Sunday is both 0 and 7, but a range must ascend.
+        return expression.removesuffix(fields[-1]) + _RANGE_TO_SUNDAY.sub(r"\1-7", fields[-1])
+    return _SYNONYMS.get(expression, expression)
+
+
+def zone_key(zone: str | ZoneInfo) -> str:
+    """Return the name under which a time zone is stored."""
+    key = zone if isinstance(zone, str) else getattr(zone, "key", None)
+    if not isinstance(key, str):
+        raise TypeError(f'tz must be the name of a time zone, such as "Europe/Prague", or its ZoneInfo, got {zone!r}')
+    return key
 
 
 @lru_cache(1_000)
@@ -145,8 +166,6 @@ def find_zone(name: str) -> tzinfo:
     """Look up an IANA time zone, or raise `ValueError`."""
     from zoneinfo import ZoneInfo
 
-    if not isinstance(name, str):
-        raise TypeError(f'tz must be the name of a time zone, such as "Europe/Prague", got {name!r}')
     if name == "UTC":
         return UTC
     try:

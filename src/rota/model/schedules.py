@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from typing import Literal, NamedTuple, get_args
+from typing import TYPE_CHECKING, Literal, NamedTuple, get_args
 
 from rota.model import cron, deferred, rules
 from rota.model.rows import NewJob, ScheduleRow
 from rota.serialization.codecs import JSON, decode_headers
 from rota.utils import units, validation
 from rota.utils.units import HOUR, SECOND, Duration
+
+if TYPE_CHECKING:
+    from zoneinfo import ZoneInfo
 
 Missed = Literal["latest", "all"]
 Overlap = Literal["allow", "skip"]
@@ -74,15 +77,16 @@ def make_spec(
     when: str | Duration,
     job: NewJob,
     *,
-    tz: str = "UTC",
+    tz: str | ZoneInfo = "UTC",
     missed: Missed = "latest",
     within: Duration | None = None,
     overlap: Overlap = "allow",
     jitter: Duration = 0,
 ) -> ScheduleSpec:
     """Validate the arguments of `Schedules.put`."""
+    tz = cron.zone_key(tz)
     if isinstance(when, str):
-        when = when.strip()
+        when = cron.normalize(when)
         cron.cron(when, tz)
     else:
         when = units.positive(when, "when")

@@ -83,6 +83,14 @@ def lock_timeout(deadline: float) -> float:
     return max(deadline - time.monotonic(), MIN_LOCK_TIMEOUT)
 
 
+def copied_jobs_error(holder: str) -> RuntimeError:
+    """Return the error for a child's claim of jobs that it has inherited in memory."""
+    return RuntimeError(
+        f"{holder} is in memory and had waiting jobs when this process was forked, so each process would handle its "
+        "own copy of them: consume in threads, or use a store that processes can share, such as sqlite:///jobs.db"
+    )
+
+
 def is_uwsgi_master() -> bool:
     """Return whether uWSGI forks its workers from this process, which must therefore start no threads.
 

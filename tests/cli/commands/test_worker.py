@@ -221,11 +221,14 @@ def test_url_overrides_the_apps_store_but_keeps_its_codec(shell: Shell) -> None:
 
 
 @pytest.mark.long
-def test_url_without_the_apps_prefix_is_reported(shell: Shell, valkey_url: str) -> None:
+def test_url_without_the_apps_prefix_is_refused(shell: Shell, valkey_url: str) -> None:
     url = valkey_url.partition("?")[0]
     write_tasks(shell, arguments=f"{url!r}, prefix='staging'")
 
-    assert "add prefix=staging to that URL" in shell.run("worker", "myapp.tasks", "--burst", "--url", url).err
+    refused = shell.run("worker", "myapp.tasks", "--burst", "--url", url)
+    assert refused.code != ExitCode.OK
+    assert "add prefix=staging to that URL" in refused.err
+    assert "Traceback" not in refused.err
     assert "carry over" not in shell.run("worker", "myapp.tasks", "--burst", "--url", f"{url}?prefix=staging").err
 
 

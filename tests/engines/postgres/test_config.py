@@ -26,7 +26,7 @@ from support.postgres import Server
         "postgresql+psycopg2://{user}@/{database}?host=127.0.0.1:1&host={server}",
         "postgresql://{user}@127.0.0.1:1,{server}/{database}",
         "postgresql://{user}@{server}?database={database}&command_timeout=60&connect_timeout=0",
-        "postgis://{user}@{server}/{database}?conn_max_age=600&currentSchema=shop",
+        "postgis://{user}@{server}/{database}?conn_max_age=600&currentSchema=shop&schema=rota",
         "postgresql://{user}:what?a#password@{server}/{database}?application_name=shop@web",
         "postgres://{user}@{server}/{database}?CONN_MAX_AGE=600&ATOMIC_REQUESTS=true",
         "psql://{user}@{server}/{database}?sslmode=prefer",
@@ -47,8 +47,38 @@ def test_tls_requirement_is_enforced(postgres_url: str, option: str) -> None:
         rota.open(f"{postgres_url}?{option}")
 
 
+@pytest.mark.parametrize(
+    ("query", "options", "variable"),
+    [
+        ("options=-c%20search_path%3Dstaging", {}, ""),
+        ("options=-cjit%3Doff%20--Search-Path%3Dstaging", {}, ""),
+        ("currentSchema=staging", {}, ""),
+        ("", {"search_path": "staging", "schema": None}, ""),
+        ("", {}, "-csearch_path=staging"),
+    ],
+)
+def test_search_path_needs_a_schema(
+    postgres_url: str, query: str, options: dict[str, str | None], variable: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Contract: K17."""
+    with monkeypatch.context() as patch:
+        patch.setenv("PGOPTIONS", variable)
+        with pytest.raises(ValueError, match=r"sets search_path.*add schema=rota"):
+            rota.open(f"{postgres_url}?{query}", **options)
+
+        with rota.open(f"{postgres_url}?{query}", **options | {"schema": "rota"}) as store:
+            job_id = store.queue("mail").enqueue("hello")
+        with rota.open(store.url) as reopened:
+            assert reopened.queue("mail").claim_one().id == job_id
+
+
+def test_other_connection_options_need_no_schema(postgres_url: str) -> None:
+    with rota.open(f"{postgres_url}?options=-c%20jit%3Doff&application_name=search_path") as store:
+        assert store.queues() == []
+
+
 def test_server_settings_in_the_url_are_applied(postgres_url: str) -> None:
-    url = f"{postgres_url}?search_path=shop,%20public&options=-cjit%3Doff"
+    url = f"{postgres_url}?search_path=shop,%20public&options=-cjit%3Doff&schema=rota"
     with rota.open(url) as store, store.transaction() as tx:
         row = tx.connection.execute("SELECT current_setting('search_path'), current_setting('jit')").fetchone()
 

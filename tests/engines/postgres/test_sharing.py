@@ -206,7 +206,7 @@ def test_the_listener_ignores_what_is_planted_on_its_search_path(empty_postgres_
         CREATE FUNCTION public.pg_advisory_lock_shared(integer, integer) RETURNS void LANGUAGE sql
             AS 'INSERT INTO public.calls DEFAULT VALUES'""")
 
-    with rota.open(empty_postgres_url, search_path="public,pg_catalog") as store:
+    with rota.open(empty_postgres_url, search_path="public,pg_catalog", schema="rota") as store:
         listener = store.listen("news", timeout=WAIT_TIMEOUT)
         store.notify("news", "hello")
         assert next(listener) == "hello"

@@ -30,7 +30,7 @@ async def enqueue(context: QueueContext, job: NewJob, tx: Tx) -> int:
 
 
 async def enqueue_many(context: QueueContext, jobs: Sequence[NewJob], tx: Tx) -> list[int]:
-    return [result.id for result in await store_jobs(context, jobs, tx)]
+    return [result.id for result in await store_jobs(context, jobs, tx, is_bulk=True)]
 
 
 async def start_batch(kind: Callable[..., B], context: QueueContext, jobs: list[NewJob], new: NewBatch, tx: Tx) -> B:

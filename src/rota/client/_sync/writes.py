@@ -31,7 +31,7 @@ def enqueue(context: QueueContext, job: NewJob, tx: Tx) -> int:
 
 
 def enqueue_many(context: QueueContext, jobs: Sequence[NewJob], tx: Tx) -> list[int]:
-    return [result.id for result in store_jobs(context, jobs, tx)]
+    return [result.id for result in store_jobs(context, jobs, tx, is_bulk=True)]
 
 
 def start_batch(kind: Callable[..., B], context: QueueContext, jobs: list[NewJob], new: NewBatch, tx: Tx) -> B:

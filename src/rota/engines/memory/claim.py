@@ -12,10 +12,13 @@ from rota.engines.memory.settle import dead_letter
 from rota.engines.memory.state import QueueState, StoreState
 from rota.model import rules
 from rota.model.rows import Claim, ClaimRequest, ClaimResult, JobRow, NextDue
+from rota.utils import forks
 
 
 def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimResult:
     """Dead-letter exhausted jobs, then lease ready jobs in queue order."""
+    if queue.inherited:
+        _check_not_inherited(queue)
     dead_ids = _dead_letter_exhausted(store, queue) if queue.exhausted else []
     capacity = limits.capacity(store, queue, request.total)
     claims: list[Claim] = []
@@ -31,6 +34,14 @@ def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimR
             break
     limits.consume(queue, len(claims))
     return ClaimResult(claims, dead_ids)
+
+
+def _check_not_inherited(queue: QueueState) -> None:
+    """Refuse a forked child's claim while jobs that it inherited are waiting."""
+    jobs = [job for job_id in queue.inherited if (job := queue.jobs.get(job_id)) and job.finished_at is None]
+    if not queue.running.issuperset(jobs):
+        raise forks.copied_jobs_error(f"queue {queue.name!r}")
+    queue.inherited = {job.id for job in jobs}
 
 
 def _dead_letter_exhausted(store: StoreState, queue: QueueState) -> list[int]:

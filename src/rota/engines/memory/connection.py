@@ -55,11 +55,13 @@ class Database:
         self.mutex.before_fork(deadline)
 
     def after_fork(self, *, child: bool) -> None:
-        """Release the lock. A child also drops its parent's waiters and open transactions."""
+        """Release the lock. A child also drops its parent's waiters and transactions, and notes its jobs."""
         self.mutex.after_fork(child=child)
         if child:
             self.notifier.drop_waiters()
             unlock(self.state, self.state.locks)
+            for queue in self.state.queues.values():
+                queue.inherited = {job.id for job in queue.jobs.values() if job.finished_at is None}
 
 
 @dataclass(slots=True)
@@ -74,6 +76,7 @@ class Connection:
 
     def run(self, operation: Callable[[StoreState, *Ts], T], *args: *Ts) -> T:
         """Call `operation(store, *args)` under the lock, retrying briefly while a transaction blocks it."""
+        forks.check()
         deadline = None
         while True:
             try:

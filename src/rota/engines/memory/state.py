@@ -35,6 +35,8 @@ class QueueState:
     unique_keys: dict[str, KeyHolder] = field(default_factory=dict)
     locked: set[int] = field(default_factory=set)
     """The IDs of jobs locked by open transactions."""
+    inherited: set[int] = field(default_factory=set)
+    """The IDs of the jobs that were unfinished when this process was forked, and so are also in its parent."""
     checkpoints: dict[int, dict[str, rows.CheckpointRow]] = field(default_factory=dict)
     orphans: set[int] = field(default_factory=set)
     """The IDs of jobs that are gone but still have checkpoints."""

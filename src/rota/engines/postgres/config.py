@@ -77,6 +77,8 @@ class Config:
     """libpq's connection parameters, except that the password may be a function."""
     listen_parameters: dict[str, Any]
     schema: str
+    names_schema: bool
+    """Whether the user chose `schema`, even if it is the default."""
     create: bool
     migrate: bool
     notify: bool
@@ -102,6 +104,15 @@ class Config:
         """The values to redact from messages."""
         return [source.get(name) for source in (self.parameters, self.listen_parameters) for name in SECRET_PARAMETERS]
 
+    def check_separation(self) -> None:
+        """Refuse a connection whose `search_path` may be all that keeps it apart from another environment."""
+        if not self.names_schema and _sets_search_path(self.parameters):
+            raise ValueError(
+                f"the connection to {self.url} sets search_path, which Rota ignores, so all environments on this "
+                'database would share their jobs: add schema=rota to the URL, or "store": {"schema": "rota"} to the '
+                "OPTIONS of Django's TASKS, in the one that must keep them, and give each of the others a new schema"
+            )
+
 
 def from_url(location: str, options: Options) -> Config:
     """Build the settings from `user:password@host:port/database` and the store's options.
@@ -109,6 +120,7 @@ def from_url(location: str, options: Options) -> Config:
     Raises:
         ValueError: If the location or an option is invalid.
     """
+    names_schema = "schema" in options
     schema = options.take("schema", DEFAULT_SCHEMA)
     if not isinstance(schema, str) or not SCHEMA_NAME.fullmatch(schema):
         raise ValueError(
@@ -122,11 +134,14 @@ def from_url(location: str, options: Options) -> Config:
     query = _query_parameters(options)
     parameters = _connection_parameters(location, query, pool)
     listen_url = options.take("listen_url")
+    # Suggested commands repeat this URL, so it must open the same store.
+    shows_schema = schema != DEFAULT_SCHEMA or (names_schema and _sets_search_path(parameters))
     config = Config(
-        url=_display_url(location, query, schema),
+        url=_display_url(location, query | {"schema": schema} if shows_schema else query),
         parameters=parameters,
         listen_parameters=parameters if listen_url is None else _listen_parameters(listen_url, query, pool),
         schema=schema,
+        names_schema=names_schema,
         create=options.boolean("create", False),
         migrate=options.boolean("migrate", False),
         notify=options.boolean("notify", True),
@@ -217,9 +232,13 @@ def _parse_location(location: str) -> dict[str, Any]:
         ) from None
 
 
-def _display_url(location: str, query: dict[str, Any], schema: str) -> str:
+def _sets_search_path(parameters: dict[str, Any]) -> bool:
+    """Return whether libpq's `options`, which default to `PGOPTIONS`, have `-c search_path=` or `--search-path=`."""
+    server_options = parameters.get("options", os.environ.get("PGOPTIONS", ""))
+    return re.search(r"(?i)(^|\s)(-c\s*|--)search[_-]path=", str(server_options)) is not None
+
+
+def _display_url(location: str, query: dict[str, Any]) -> str:
     visible = {name: value for name, value in query.items() if name not in SECRET_PARAMETERS}
-    if schema != DEFAULT_SCHEMA:
-        visible["schema"] = schema
     url = redact_url(f"postgresql://{location}")
     return f"{url}?{urlencode(visible, safe='/,')}" if visible else url

@@ -8,6 +8,7 @@ import logging
 import os
 import re
 import sqlite3
+import unicodedata
 from contextlib import closing, suppress
 from typing import Literal
 from urllib.parse import quote
@@ -80,6 +81,12 @@ class DatabaseFile:
         if not self._create:
             message = f"{path} does not exist: the first enqueue or worker creates it"
             raise EngineUnavailable(message, missing=True) from FileNotFoundError(path)
+        if leftover := _find_leftover(name := os.path.basename(path)):
+            raise EngineUnavailable(
+                f"the file name {name!a} has {leftover}, so it was not created: remove that from the URL, or from its "
+                "line in an env file. If the name is right, create an empty file with it first",
+                permanent=True,
+            )
         if not os.path.isdir(directory):
             raise EngineUnavailable(
                 f"the directory {directory} does not exist: create it, or use a path other than {path}", permanent=True
@@ -255,6 +262,17 @@ def file_id(path: str) -> FileId | None:
         if error.errno is None:  # A signal handler raised it.
             raise
         return None
+
+
+def _find_leftover(name: str) -> str | None:
+    """Describe what some readers of env files keep and a shell drops, which would give one store two files."""
+    if any(unicodedata.category(character) in ("Cc", "Cf") for character in name):
+        return "an invisible character"
+    if re.search(r"\s#", name):
+        return "a comment"
+    if any(mark in (name[0], name[-1]) and name.count(mark) % 2 for mark in "'\""):
+        return "an unmatched quote"
+    return None
 
 
 def _is_mount_point(path: str) -> bool:

@@ -13,7 +13,8 @@ from rota.worker.execution import Execution
 class Tracer:
     """Opens and closes spans, once the application has configured OpenTelemetry."""
 
-    def __init__(self, events: Events) -> None:
+    def __init__(self, events: Events, store_id: str) -> None:
+        self._store_id = store_id
         self._spans: dict[Execution, telemetry.ConsumerSpan] = {}
         self._events = events
         self._is_tracing = False
@@ -26,7 +27,7 @@ class Tracer:
             self._events.job_started.subscribe(self._on_started)
 
     def _on_started(self, execution: Execution) -> None:
-        span = self._spans[execution] = telemetry.ConsumerSpan()
+        span = self._spans[execution] = telemetry.ConsumerSpan(self._store_id)
         span.start(execution.queue, execution.claim)
 
     def _on_returned(self, execution: Execution, decision: Decision) -> None:
@@ -42,7 +43,4 @@ class Tracer:
 def _error_type(execution: Execution, error: BaseException | None) -> str | None:
     if execution.interruption is not None:
         return None if execution.interruption == "shutdown" else execution.interruption
-    if error is None:
-        return None
-    kind = type(error)
-    return kind.__qualname__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}"
+    return None if error is None else telemetry.qualified_error_type(type(error))
