@@ -100,7 +100,8 @@ def test_bulk_operations_have_no_size_limit(large_queue: Any, count: int) -> Non
     assert [job.id for job in jobs] == ids
     assert large_queue.heartbeat_batch(jobs) == []
     assert large_queue.ack_batch(jobs, "worker") == count
-    assert large_queue.heartbeat_batch(iter(jobs[:3])) == jobs[:3]
+    assert large_queue.heartbeat_batch(iter(jobs)) == []
+    assert not any(job.heartbeat() for job in jobs[:3])
 
 
 def test_claim_skips_thousands_of_unclaimable_jobs(large_queue: Any, clock: ManualClock) -> None:

@@ -115,10 +115,12 @@ def test_heartbeat_resets_the_deadline(queue: Any, clock: ManualClock) -> None:
 
 def test_heartbeat_batch_returns_lost_leases(queue: Any, clock: ManualClock) -> None:
     """Contract: Q7."""
-    queue.enqueue_many(range(4))
-    jobs = queue.claim_batch("worker", 4, visibility=10)
-    assert jobs[1].ack()
-    assert jobs[3].release()
+    queue.enqueue_many(range(6))
+    jobs = queue.claim_batch("worker", 5, visibility=10)
+    jobs.insert(3, queue.claim_one("worker", visibility=9))
+    assert queue.cancel(jobs[1].id)
+    assert jobs[4].ack()
+    assert jobs[5].release()
 
     clock.advance(10)
     assert queue.heartbeat_batch(jobs, 60) == [jobs[1], jobs[3]]
