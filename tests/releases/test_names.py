@@ -61,6 +61,8 @@ def is_break(breakage: griffe.Breakage) -> bool:
     if breakage.kind is griffe.BreakageKind.CLASS_REMOVED_BASE:  # griffe looks at the direct bases only.
         ancestors = {str(base) for each in (breakage.obj, *breakage.obj.mro()) for base in each.bases}
         return not ancestors.issuperset(map(str, breakage.old_value))
+    if breakage.obj.name in ("__exit__", "__aexit__"):  # Only Python calls these, with three positional arguments.
+        return breakage.kind is griffe.BreakageKind.OBJECT_REMOVED
     return breakage.kind not in IGNORED
 
 
