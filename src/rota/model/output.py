@@ -22,6 +22,7 @@ from rota.errors import PayloadError, PayloadTooLarge
 from rota.model.rows import Claim, OutputRow
 from rota.model.rules import OUTPUT_PREFIX
 from rota.serialization import tags
+from rota.serialization.budget import Budget
 from rota.serialization.codecs import JSON, Codec, to_strict_json, to_text
 
 HEAD = f"{OUTPUT_PREFIX}output"
@@ -106,7 +107,10 @@ class Output:
     def emit(self, value: Any) -> None:
         """Buffer a copy of a value that needs no annotation, or raise `PayloadError`."""
         try:
+            tags.check_size(value, Budget(MAX_BYTES))
             text = to_strict_json(tags.tag(value), "emitted value", _EMITTED_TYPES)
+        except PayloadTooLarge:
+            raise _too_large(f"over {MAX_BYTES}") from None
         except RecursionError:
             raise PayloadError("the value contains itself, or is nested too deeply") from None
         with self._lock:
@@ -171,7 +175,7 @@ class Output:
             self._head = self._head._replace(chunks=self._head.chunks + 1)
 
 
-def _too_large(size: int) -> PayloadTooLarge:
+def _too_large(size: int | str) -> PayloadTooLarge:
     return PayloadTooLarge(
         f"the job's stream would have {size} bytes over all its attempts, but the limit is {MAX_BYTES}: emit "
         "references to large data"

@@ -6,13 +6,15 @@ import json
 import math
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
-from rota.errors import PayloadError, PayloadTooLarge
+from rota.errors import PayloadError
+from rota.serialization.budget import SMALL, UNLIMITED, Budget, too_large
 from rota.utils.exports import public
 from rota.utils.generics import T
 from rota.utils.validation import describe_multiple_values, is_utf8
 
 MAX_PAYLOAD_BYTES = 1024 * 1024
 MAX_DEPTH = 200  # Deeper payloads could exceed the recursion limit when a worker decodes them.
+_JSON_TYPES = "dict with str keys, list, str, int, finite float, bool, None"
 
 to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=False, separators=(",", ":")).encode
 """Serializes trusted data compactly, without the checks of `JsonCodec`."""
@@ -63,7 +65,10 @@ class JsonCodec:
         Raises:
             PayloadError: For any other value, such as a tuple or NaN. The message gives its path.
         """
-        return to_strict_json(obj, "payload", "dict with str keys, list, str, int, finite float, bool, None")
+        return to_strict_json(obj, "payload", _JSON_TYPES)
+
+    def _encode_within(self, obj: Any, limit: int) -> str:
+        return to_strict_json(obj, "payload", _JSON_TYPES, limit)
 
     def decode(self, text: str) -> Any:
         """Deserialize a payload.
@@ -95,9 +100,21 @@ class Unencoded(NamedTuple):
     value: Any
 
 
+def budget_for(codec: Codec | None, limit: int) -> Budget:
+    """Return the budget of the values that a store's codec will get. The application's own codec may compress."""
+    return Budget(limit, may_shrink=codec is not None and type(codec) is not JsonCodec)
+
+
+def encode_within(codec: Codec, obj: Any, limit: int) -> str:
+    """Encode a value. Rota's own codecs raise `PayloadTooLarge` as soon as they know that it is far over `limit`."""
+    # An inherited method does not count, because a subclass's `encode` may compress.
+    bounded = type(codec).__dict__.get("_encode_within")
+    return bounded(codec, obj, limit) if bounded else codec.encode(obj)  # type: ignore[no-any-return]
+
+
 def to_text(codec: Codec, obj: Any, limit: int) -> str:
     """Encode a value, and check that the text is storable and at most `limit` bytes long."""
-    text = codec.encode(obj)
+    text = encode_within(codec, obj, limit)
     # Messages name a codec by its class, because its repr may include a key.
     if type(text) is not str:
         raise PayloadError(f"{type(codec).__name__}.encode must return a str, got {type(text).__name__}")
@@ -105,10 +122,7 @@ def to_text(codec: Codec, obj: Any, limit: int) -> str:
         raise PayloadError(f"{type(codec).__name__}.encode returned NUL or a lone surrogate, which cannot be stored")
     size = len(text.encode())
     if size > limit:
-        raise PayloadTooLarge(
-            f"the encoded payload is {size} bytes, but max_payload_bytes is {limit}: "
-            "pass a reference to the data, or raise the limit"
-        )
+        raise too_large(f"the encoded payload is {size} bytes", limit)
     return text
 
 
@@ -116,7 +130,7 @@ def decode(codec: Codec, stored: str | Unencoded) -> Any:
     """Decode a stored payload or result. Whatever the codec raises becomes a `PayloadError`."""
     if isinstance(stored, Unencoded):
         # The memory engine kept the object itself. Deliver it as is if there is no custom codec, or if it is not JSON.
-        if codec is JSON or _find_problem(stored.value, MAX_DEPTH):
+        if codec is JSON or not _is_json(stored.value):
             return stored.value
         # Only the consumer has a codec. Give it the text that a durable engine would have stored.
         stored = JSON.encode(stored.value)
@@ -149,34 +163,65 @@ def headers_error(text: str | None) -> PayloadError | None:
     return PayloadError("the job's stored headers are corrupt: delete it and enqueue it again") if is_corrupt else None
 
 
-def to_strict_json(obj: Any, label: str, accepted: str) -> str:
+def to_strict_json(obj: Any, label: str, accepted: str, limit: int = UNLIMITED.limit) -> str:
     """Serialize plain JSON data. The error for anything else calls it `label`, and lists the `accepted` types."""
-    if problem := _find_problem(obj, MAX_DEPTH):
-        raise PayloadError(f"{label}{problem}. Accepted: {accepted}")
     try:
+        # A value that is only a little too large is encoded, so that the caller can report its exact size.
+        if _spend(obj, MAX_DEPTH, 2 * limit + SMALL) < 0:
+            raise Budget(limit).exceeded()
         return to_json(obj)
+    except _NotJson as problem:
+        raise PayloadError(f"{label}{problem.path}: {problem}. Accepted: {accepted}") from None
     except ValueError as error:  # An integer beyond Python's limit on digits.
         raise PayloadError(f"{label}: {error}") from None
 
 
-def _find_problem(value: Any, depth: int) -> str | None:
-    """Describe the first value that JSON cannot represent exactly, as `"<path>: <reason>"`."""
+class _NotJson(Exception):
+    """JSON cannot represent a value exactly."""
+
+    path = ""
+
+
+def _is_json(value: Any) -> bool:
+    try:
+        _spend(value, MAX_DEPTH, UNLIMITED.size)
+    except _NotJson:
+        return False
+    return True
+
+
+def _spend(value: Any, depth: int, budget: int) -> int:
+    """Check that a value is plain JSON, and return what it leaves of a size budget. Stop once that is negative."""
     if isinstance(value, str):
-        return None if is_utf8(value) else ": the text contains a lone surrogate"
-    if isinstance(value, int) or value is None:
-        return None
+        if value.isascii() or is_utf8(value):
+            return budget - len(value)
+        raise _NotJson("the text contains a lone surrogate")
+    if isinstance(value, int):
+        return budget - (value.bit_length() >> 2)
+    if value is None:
+        return budget
     if isinstance(value, float):
-        return None if math.isfinite(value) else f": {value!r} is not a finite number"
+        if math.isfinite(value):
+            return budget
+        raise _NotJson(f"{value!r} is not a finite number")
     if not isinstance(value, (dict, list)):
-        return f": {type(value).__name__} is not a JSON type"
+        raise _NotJson(f"{type(value).__name__} is not a JSON type")
     if depth == 0:
-        return f": nested deeper than {MAX_DEPTH} levels, or contains itself"
+        raise _NotJson(f"nested deeper than {MAX_DEPTH} levels, or contains itself")
     is_dict = isinstance(value, dict)
     if is_dict and type(value) is not dict and (problem := describe_multiple_values(value)):
-        return f": {problem}"
+        raise _NotJson(problem)
+    budget -= 2 * len(value)
     for key, item in value.items() if isinstance(value, dict) else enumerate(value):
-        if is_dict and not (type(key) is str and is_utf8(key)):
-            return f": key {key!r} must be a plain str without lone surrogates"
-        if problem := _find_problem(item, depth - 1):
-            return f"[{key!r}]{problem}"
-    return None
+        if budget < 0:
+            break
+        if is_dict:
+            if not (type(key) is str and (key.isascii() or is_utf8(key))):
+                raise _NotJson(f"key {key!r:.80} must be a plain str without lone surrogates")
+            budget -= len(key)
+        try:
+            budget = _spend(item, depth - 1, budget)
+        except _NotJson as error:
+            error.path = f"[{key!r:.80}]{error.path}"
+            raise
+    return budget

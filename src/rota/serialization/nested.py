@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 import pydantic
@@ -15,6 +15,7 @@ Path = tuple[Any, ...]
 """The field names, keys and indexes that lead to a nested value."""
 
 SCALARS = frozenset({str, int, float, bool, type(None)})
+SEQUENCES = (list, tuple, deque)
 TABLE_PROBLEM = "{} is a table model and cannot be stored: pass an ID instead, or a model without table=True"
 
 
@@ -32,7 +33,8 @@ class ValidationError(TypeError):
 
     def describe(self, root: str = "") -> str:
         """Format the error as `root.lines[0].price: problem`."""
-        location = (root + format_path(self.path)).lstrip(".")
+        path = tuple(step[:80] if isinstance(step, str) else step for step in self.path)  # A key can be any length.
+        location = (root + format_path(path)).lstrip(".")
         return f"{location}: {self.problem}" if location else self.problem
 
     def __str__(self) -> str:
@@ -47,7 +49,7 @@ def children(value: Any) -> Mapping[Any, Any] | None:
     """Return a container's items or an object's fields. Return None for values that are compared as a whole."""
     if isinstance(value, dict):
         return value
-    if isinstance(value, list | tuple | deque):
+    if isinstance(value, SEQUENCES):
         return dict(enumerate(value))
     if isinstance(value, pydantic.BaseModel):
         fields = {name: vars(value).get(name) for name in type(value).model_fields}
@@ -57,15 +59,22 @@ def children(value: Any) -> Mapping[Any, Any] | None:
     return None
 
 
-def find_models(value: Any, path: Path = ()) -> Iterator[tuple[str, pydantic.BaseModel]]:
-    """Yield every pydantic model nested in a value, with its formatted path."""
+def each_child(value: Any) -> Iterable[tuple[Any, Any]]:
+    """Like `children`, but return pairs, which saves copying a long sequence."""
+    return enumerate(value) if isinstance(value, SEQUENCES) else (children(value) or {}).items()
+
+
+def check_depth(path: Path) -> None:
     if len(path) >= MAX_DEPTH:
         raise ValidationError(path[:1], f"the value contains itself or is nested more than {MAX_DEPTH} levels deep")
+
+
+def find_models(value: Any, path: Path = ()) -> Iterator[tuple[str, pydantic.BaseModel]]:
+    """Yield every pydantic model nested in a value, with its formatted path."""
+    check_depth(path)
     if isinstance(value, pydantic.BaseModel):
-        if is_table(type(value)):  # The schema does not reveal a row that is annotated as `Any` or as its base class.
-            raise ValidationError(path, TABLE_PROBLEM.format(type(value).__name__))
         yield format_path(path), value
-    for key, child in (children(value) or {}).items():
+    for key, child in each_child(value):
         if type(child) not in SCALARS:
             yield from find_models(child, (*path, key))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import pathlib
+from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, time
 from decimal import Decimal
@@ -11,7 +12,7 @@ from typing import Any
 
 import pydantic
 
-from rota.serialization.nested import SCALARS, Path, ValidationError, children, find_models
+from rota.serialization.nested import SCALARS, SEQUENCES, Path, ValidationError, children, each_child, find_models
 from rota.serialization.unions import Unions
 from rota.utils.validation import describe_multiple_values
 
@@ -24,6 +25,9 @@ def check_unchanged(sent: Any, received: Any, unions: Unions, path: Path = ()) -
         raise ValidationError(path, problem)
     if isinstance(sent, dict | set | frozenset) and isinstance(received, dict | set | frozenset) and unions:
         _check_keys(sent, received, unions, path)
+    if isinstance(sent, SEQUENCES) and isinstance(received, SEQUENCES):
+        _check_items(sent, received, unions, path)
+        return
     before, after = children(sent), children(received)
     if before is None or after is None:
         if not _is_equal(sent, received):
@@ -36,6 +40,17 @@ def check_unchanged(sent: Any, received: Any, unions: Unions, path: Path = ()) -
             check_unchanged(child, after[key], unions, (*path, key))
     if isinstance(sent, pydantic.BaseModel) and (names := sent.model_fields_set ^ received.model_fields_set):
         raise ValidationError((*path, min(names)), "the model's serializer loses whether this field is set: set it")
+
+
+def _check_items(sent: Sequence[Any], received: Sequence[Any], unions: Unions, path: Path) -> None:
+    if not _is_same_kind(sent, received) or len(sent) != len(received):
+        raise ValidationError(path, _describe_change(sent, received))
+    if isinstance(sent, deque) and sent.maxlen not in (None, getattr(received, "maxlen", None)):
+        problem = f"the deque would lose its maxlen of {sent.maxlen}: pass deque(items), and the bound separately"
+        raise ValidationError(path, problem)
+    for index, (before, after) in enumerate(zip(sent, received, strict=True)):
+        if type(before) not in SCALARS or before != after:
+            check_unchanged(before, after, unions, (*path, index))
 
 
 def _check_keys(sent: Iterable[Any], received: Iterable[Any], unions: Unions, path: Path) -> None:
@@ -103,5 +118,5 @@ def check_scalars(value: Any, path: Path = ()) -> None:
         raise ValidationError(path, f"{value!r} is not a finite number") from None
     if isinstance(value, str) and value.encode(errors="ignore").decode() != value:
         raise ValidationError(path, "the text contains a lone surrogate: pass bytes instead") from None
-    for key, child in (children(value) or {}).items():
+    for key, child in each_child(value):
         check_scalars(child, (*path, key))

@@ -46,7 +46,7 @@ def build(annotation: Any, *, tagged: bool) -> Any:
     except (pydantic.PydanticUserError, pydantic.PydanticUndefinedAnnotation) as error:
         raise TypeError(f"{type_name(annotation)} cannot be stored: {error.message}") from error
     _check_no_tables(schema)
-    schema = _rewrite(schema, _iterable_as_list)
+    schema = _rewrite(_rewrite(schema, _iterable_as_list), _fail_fast)
     return _rewrite(schema, _add_tags) if tagged else schema
 
 
@@ -110,6 +110,16 @@ def choices(union: dict[str, Any]) -> list[dict[str, Any]]:
     return [member[0] if isinstance(member, tuple) else member for member in members]
 
 
+def has_custom_serializer(schema: Any) -> bool:
+    """Return whether the application's own code decides how some part of a value is stored, or that it is not."""
+    for node in walk(schema):
+        function = node.get("serialization", {}).get("function")
+        package = (getattr(function, "__module__", None) or "").partition(".")[0]
+        if node.get("serialization_exclude") or (function and package not in ("pydantic", "rota")):
+            return True
+    return False
+
+
 def _check_no_tables(schema: Any) -> None:
     for node in walk(schema):
         if node["type"] == "model" and "cls" in node and is_table(node["cls"]):
@@ -135,6 +145,13 @@ def _iterable_as_list(node: dict[str, Any]) -> Any:
     only as they are consumed, so in a union such as `str | Iterable[Part]`, that member would accept even a string.
     """
     return _rewrite(node | {"type": "list"}, _iterable_as_list) if node.get("type") == "generator" else None
+
+
+def _fail_fast(node: dict[str, Any]) -> Any:
+    """Stop validating a collection at its first wrong item. pydantic would build an error for each of them."""
+    if node.get("type") in ("list", "tuple", "set", "frozenset", "dict") and not node.get("fail_fast"):
+        return _rewrite(node | {"fail_fast": True}, _fail_fast)
+    return None
 
 
 def _add_tags(node: dict[str, Any]) -> Any:

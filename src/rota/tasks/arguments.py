@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from rota.errors import PayloadError
+from rota.errors import PayloadError, PayloadTooLarge
+from rota.serialization.budget import FindBudget, unlimited
 from rota.serialization.codecs import JSON
 
 Args = tuple[Any, ...]
@@ -23,14 +24,17 @@ class UnknownSignature:
     def __init__(self, task: str) -> None:
         self._task = task
 
-    def dump(self, args: Args, kwargs: Kwargs) -> dict[str, Any]:
+    def dump(self, args: Args, kwargs: Kwargs, find_budget: FindBudget = unlimited) -> dict[str, Any]:
         """Return a copy of the keyword arguments. Raise TypeError for a value that needs an annotation."""
-        from rota.serialization.tags import tag
+        from rota.serialization.tags import check_size, tag
 
         if args:
             raise TypeError(f"{self._task} is not imported, so its parameter names are unknown: pass keyword arguments")
         try:
+            check_size(kwargs, find_budget())
             payload: dict[str, Any] = JSON.decode(JSON.encode({name: tag(value) for name, value in kwargs.items()}))
+        except PayloadTooLarge:
+            raise
         except (PayloadError, RecursionError) as error:
             raise TypeError(f"{self._task} is not imported, so it takes only unannotated values: {error}") from None
         return payload

@@ -17,8 +17,13 @@ from rota.cli.context import CliContext, check_shared, current_user
 from rota.client import transfer
 from rota.client.session import StoreUrl, open_target
 from rota.engines.protocol import Engine
+from rota.utils.commands import shell_join
 from rota.utils.formatting import pluralize
 from rota.utils.redaction import store_location
+
+MAX_EXPORT_HEADER = 64 * 1024
+# Celery's largest message has 512 MiB, and JSON may escape a byte as six characters.
+MAX_EXPORT_LINE = 8 * 512 * 1024 * 1024
 
 _CLIENT_OPTIONS = ("clock", "codec", "rng", "max_payload_bytes")
 
@@ -41,7 +46,7 @@ def copy(ctx: CliContext, source: str | None, target: str) -> None:
     with _open_target(StoreUrl(target), {}) as engine, _track(store, "Copying") as on_page:
         counts = transfer.copy(store.session.engine, engine, on_page)
         outcome = f"Copied {_summarize(counts)} to {engine.url}."
-        command = f"rota copy --from {store.url} --to {engine.url}"
+        command = shell_join("rota", "copy", "--from", store.url, "--to", engine.url)
         engine.monitoring.log_action(current_user(), command, None, outcome, "[]")
     ctx.print_result({"from": store.url, "to": engine.url, "copied": counts}, outcome)
     output.warn(f"Do not restart workers on {store.url}: it still has the jobs, so they would run twice.")
@@ -74,8 +79,8 @@ def import_(ctx: CliContext, file: str) -> None:
 
     The store cannot be opened until the import is complete and verified. If the import is interrupted, run it again.
     """
-    with files.read_lines(file, "Importing") as lines:
-        contents = transfer.read_export(line.decode("utf-8-sig", "replace") for line in lines)
+    with files.read_lines(file, "Importing", MAX_EXPORT_LINE, first_limit=MAX_EXPORT_HEADER) as lines:
+        contents = transfer.read_export(lines)
         with _open_target(*ctx.address) as engine:
             counts = transfer.load(engine, contents)
     ctx.print_result({"imported": counts}, f"Imported {_summarize(counts)} into {engine.url}.")
