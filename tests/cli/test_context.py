@@ -13,7 +13,7 @@ import rota
 from rota.cli import main
 from rota.cli.errors import ExitCode
 from rota.utils.redaction import redact_url
-from support.cli import Cli, Result, Shell, Terminal, make_dead_letters, states
+from support.cli import Cli, Result, Shell, Terminal, make_dead_letters, split_like_fish, states
 
 
 def test_url_precedence(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -213,3 +213,10 @@ def test_rota_app_and_rota_url_must_agree(
         assert len(run_here("jobs", "--json", "--url", f"sqlite:///{file}").json) == (file != purged)
         assert purged or file in result.err
     assert result.code == (ExitCode.OK if purged else ExitCode.USAGE)
+
+
+def test_audited_command_is_safe_in_fish(cli: Cli, store: rota.Store) -> None:
+    name = "a\\'; echo b; #"
+    store.queue(name).enqueue(1)
+    cli.ok("pause", name)
+    assert split_like_fish(store.audit_log()[0].command) == ["rota", "pause", name]

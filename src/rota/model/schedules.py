@@ -24,6 +24,8 @@ Overlap = Literal["allow", "skip"]
 FIRE_TIME_HEADER = "rota-fire-time"
 CLOCK_STEP = HOUR
 """How far the clock can go back without a fire time being repeated."""
+MAX_FIRE_TIMES = 10_000
+MAX_CRON_LENGTH = 1_000
 MAX_JOBS_PER_COMMIT = 100
 
 
@@ -86,6 +88,10 @@ def make_spec(
     """Validate the arguments of `Schedules.put`."""
     tz = cron.zone_key(tz)
     if isinstance(when, str):
+        if len(when) > MAX_CRON_LENGTH:
+            raise ValueError(
+                f"a cron expression has at most {MAX_CRON_LENGTH:,} characters, got {len(when):,}: use ranges and steps"
+            )
         when = cron.normalize(when)
         cron.cron(when, tz)
     else:

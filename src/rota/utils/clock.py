@@ -10,6 +10,7 @@ from types import FunctionType
 from typing import Protocol, runtime_checkable
 
 from rota.utils.exports import public
+from rota.utils.quoting import describe_setting
 from rota.utils.units import MICROSECONDS
 
 
@@ -60,7 +61,8 @@ def clock_reader(clock: Clock | Callable[[], float] | None) -> Callable[[], int]
     for now in (getattr(clock, "now", None), clock):
         if callable(now):
             return _ClockReader(now)
-    raise TypeError(f"clock must be a function that returns POSIX seconds, or have such a now() method, got {clock!r}")
+    wrong = describe_setting(clock)
+    raise TypeError(f"clock must be a function that returns POSIX seconds, or have such a now() method, got {wrong}")
 
 
 @dataclass(frozen=True)

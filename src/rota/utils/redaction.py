@@ -13,6 +13,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
+_ADDRESS = re.compile(r"\s*([A-Za-z0-9_+.-]+:/|[a-z_]+\s*=|sqlite:|memory:)")
 _POSTGRES_SCHEME = re.compile(r"(?i)postg|pg|psql|psycopg|timescale")
 _URL = re.compile(r"(?<![A-Za-z0-9+.-])[A-Za-z0-9+.-]+:/\S+")
 _OPTION = re.compile(r"(?<![\w%])([\w%]+)\s*=")
@@ -24,8 +25,11 @@ def redact_url(url: str) -> str:
     """Mask the secrets in a URL or a libpq connection string.
 
     It errs on the side of masking, since a password may contain any character. Everything after a secret option is
-    masked, and so is a user name without a password except on PostgreSQL: redis-cli reads that as the password.
+    masked, and so is a user name without a password except on PostgreSQL: redis-cli reads that as the password. Text
+    of any other form, such as a printed dict of settings, is masked whole.
     """
+    if not _ADDRESS.match(url):
+        return "***" if url else url
     if url.startswith(("sqlite:", "memory:")):
         path, separator, query = url.partition("?")
         return path + separator + _mask_options(query)

@@ -10,6 +10,7 @@ import math
 from datetime import UTC, datetime, timedelta
 
 from rota.utils.postponed import Postponed
+from rota.utils.quoting import excerpt
 
 MICROSECONDS = 1_000_000
 """The factor that converts seconds to microseconds."""
@@ -44,7 +45,9 @@ def positive(value: Duration, name: str) -> int:
     """Convert a duration that must be at least one microsecond."""
     result = duration(value, name)
     if result <= 0:
-        raise ValueError(f"{name} must be more than 0 seconds (after rounding to whole microseconds), got {value!r}")
+        raise ValueError(
+            f"{name} must be more than 0 seconds (after rounding to whole microseconds), got {excerpt(value)}"
+        )
     return result
 
 
@@ -52,7 +55,7 @@ def not_negative(value: Duration, name: str) -> int:
     """Convert a duration that must be zero or more."""
     result = duration(value, name)
     if result < 0:
-        raise ValueError(f"{name} must be 0 seconds or more, got {value!r}")
+        raise ValueError(f"{name} must be 0 seconds or more, got {excerpt(value)}")
     return result
 
 
@@ -61,7 +64,7 @@ def instant(value: Instant, name: str) -> int:
     if isinstance(value, datetime):
         if value.utcoffset() is None:
             raise ValueError(
-                f"{name} must not be a naive datetime, got {value!r}: make it aware, for example with "
+                f"{name} must not be a naive datetime, got {excerpt(value)}: make it aware, for example with "
                 "value.replace(tzinfo=datetime.UTC) or value.astimezone()"
             )
         return _check_range((value - _EPOCH) // _MICROSECOND, name, value)
@@ -83,7 +86,7 @@ def integer(value: object, name: str, low: int | None = None, high: int | None =
     if isinstance(value, bool) or not isinstance(value, int):
         if isinstance(value, Postponed):  # An ID from a call that waited for a commit.
             return integer(value.resolve(), name, low, high)
-        raise TypeError(f"{name} must be an int, got {value!r}")
+        raise TypeError(f"{name} must be an int, got {excerpt(value)}")
     if (low is not None and value < low) or (high is not None and value > high):
         accepted = f"{low} or more" if high is None else f"{low} to {high}"
         raise ValueError(f"{name} must be {accepted}, got {_safe_repr(value)}")
@@ -98,11 +101,11 @@ def priority(value: int, name: str = "priority") -> int:
 
 def _from_number(value: object, name: str, accepted: str) -> int:
     if isinstance(value, bool) or not isinstance(value, (int, float)):
-        raise TypeError(f"{name} must be {accepted}, got {value!r}")
+        raise TypeError(f"{name} must be {accepted}, got {excerpt(value)}")
     if isinstance(value, int):
         return value * MICROSECONDS
     if not math.isfinite(value):
-        raise ValueError(f"{name} must be a finite number, got {value!r}")
+        raise ValueError(f"{name} must be a finite number, got {excerpt(value)}")
     microseconds = value * MICROSECONDS
     if math.isinf(microseconds):
         # The multiplication overflowed, so the value is out of range.

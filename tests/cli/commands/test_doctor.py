@@ -10,6 +10,7 @@ from typing import Any
 
 import psycopg
 import pytest
+from psycopg import sql
 
 import rota
 from rota.cli.commands import doctor
@@ -109,7 +110,7 @@ def test_unsafe_settings(warnings: Doctor, configure: Callable[..., None], serve
     assert "track_counts" in autovacuum
     assert "off for rota.meta" in table
 
-    server.execute(table.partition(": run ")[2], database.rsplit("/", 1)[1])
+    server.execute(table.partition(": run\n")[2], database.rsplit("/", 1)[1])
     assert warnings() == [durability, autovacuum]
 
 
@@ -137,6 +138,29 @@ def test_transactions_that_block_vacuum(warnings: Doctor, database: str, monkeyp
     assert vacuum_warnings() == []
 
 
+@pytest.mark.parametrize("name", ['Shop"; SELECT 1/0; --', "a\\'; SELECT 1/0; --", "two\nlines,  wide"])
+def test_printed_sql_keeps_names_as_text(
+    warnings: Doctor, database: str, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.setattr(doctor, "MAX_BLOCKER_SECONDS", -1)
+    identifier = sql.Identifier(name)
+    with psycopg.connect(database, autocommit=True) as connection:
+        connection.execute(sql.SQL("CREATE TABLE rota.{} () WITH (autovacuum_enabled = off)").format(identifier))
+        connection.execute(sql.SQL("CREATE ROLE {} LOGIN IN ROLE pg_read_all_data").format(identifier))
+        connection.execute(sql.SQL("BEGIN; CREATE TABLE orders (); PREPARE TRANSACTION {}").format(sql.Literal(name)))
+        connection.execute("SET standard_conforming_strings = off")
+        with rota.open(database) as store:
+            report = store.diagnostics() | {"role": name, "role_sees_all_sessions": False}
+
+        statements = [line for text in doctor.find_problems(report) for line in text.split("\n")[1:]]
+        for statement in statements:
+            connection.execute(statement)
+
+        assert [statement.split()[0] for statement in statements] == ["GRANT", "ALTER", "ROLLBACK"]
+        assert not any("prepared" in text or "autovacuum" in text for text in warnings())
+        connection.execute(sql.SQL("DROP ROLE {}").format(identifier))
+
+
 def test_name_of_a_prepared_transaction_is_not_run_as_sql(
     warnings: Doctor, database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -145,7 +169,7 @@ def test_name_of_a_prepared_transaction_is_not_run_as_sql(
         connection.execute("BEGIN; CREATE TABLE orders (); PREPARE TRANSACTION $$a'; DROP TABLE rota.jobs; --$$")
         (warning,) = [text for text in warnings() if "prepared transaction" in text]
 
-        connection.execute(warning.partition(", or run ")[2])
+        connection.execute(warning.partition(", or run\n")[2])
 
         assert connection.execute("SELECT gid FROM pg_prepared_xacts").fetchall() == []
 
@@ -157,7 +181,7 @@ def test_role_without_monitoring_privileges(warnings: Doctor, server: Server, da
     server.execute("GRANT USAGE ON ALL SEQUENCES IN SCHEMA rota TO shop", name)
     try:
         url = database.replace("postgres@", "shop@")
-        assert any("GRANT pg_read_all_stats TO shop" in text for text in warnings(url))
+        assert any('GRANT pg_read_all_stats TO "shop"' in text for text in warnings(url))
 
         server.execute("GRANT pg_read_all_stats TO shop")
         assert not any("GRANT" in text for text in warnings(url))

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from rota.client.options import default_attempts, job_options
+from rota.engines.base.options import number_setting
 from rota.model.rules import DEFAULT_JOB_OPTIONS
-from rota.utils import units, validation
+from rota.utils import units
+from rota.utils.quoting import describe_setting
 
 # The options of kombu's own transports that Rota must not ignore. These choose where messages are kept, so two
 # applications that differ only in one of them would run each other's tasks.
@@ -51,14 +54,21 @@ def read_options(given: Mapping[str, Any]) -> TransportOptions:
     _refuse_foreign_options(given)
     options = TransportOptions(**{name: given[name] for name in TransportOptions._fields if name in given})
     if not isinstance(options.highest_first, bool):
-        raise TypeError(f"highest_first must be True or False, got {options.highest_first!r}")
-    if not isinstance(options.atomic, bool | str):
-        raise TypeError(f"atomic must be True, False or an alias in Django's DATABASES, got {options.atomic!r}")
+        raise TypeError(f"highest_first must be True or False, got {describe_setting(options.highest_first)}")
+    # Django would quote an unknown alias, so a URL or a printed dict of settings must not reach it.
+    if not isinstance(options.atomic, bool | str) or re.search(r"://|[{=]", str(options.atomic)):
+        wrong = describe_setting(options.atomic)
+        raise TypeError(f"atomic must be True, False or an alias in Django's DATABASES, got {wrong}")
+    for name in ("keep_done", "keep_dead", "lease", "max_attempts"):
+        if given.get(name) is not None:
+            number_setting(given[name], name)
     units.not_negative(options.keep_done, "keep_done")
     if options.keep_dead is not None:
         units.not_negative(options.keep_dead, "keep_dead")
     job_options(DEFAULT_JOB_OPTIONS, max_attempts=default_attempts(options.max_attempts))
-    validation.one_of(options.queue_order_strategy, "queue_order_strategy", ("round_robin", "priority", "sorted"))
+    if options.queue_order_strategy not in ("round_robin", "priority", "sorted"):
+        wrong = describe_setting(options.queue_order_strategy)
+        raise ValueError(f"queue_order_strategy must be one of 'round_robin', 'priority', 'sorted', got {wrong}")
     return options._replace(lease=units.seconds(units.positive(options.lease, "lease")))
 
 

@@ -16,6 +16,7 @@ from rota.engines.base.executor import PoolConfig
 from rota.engines.base.options import BOOLEANS, Options
 from rota.engines.base.urls import parse_url
 from rota.utils.commands import StoreSelector
+from rota.utils.quoting import describe_setting
 from rota.utils.redaction import redact_url
 
 DEFAULT_SCHEMA = "rota"
@@ -125,7 +126,7 @@ def from_url(location: str, options: Options) -> Config:
     if not isinstance(schema, str) or not SCHEMA_NAME.fullmatch(schema):
         raise ValueError(
             f"schema must have 1 to 63 of the characters a-z, 0-9 and _, and not begin with a digit or pg_, "
-            f"got {schema!r}"
+            f"got {describe_setting(schema)}"
         )
     if "durability" in options:
         raise ValueError(f"{options.url!r} takes no durability: the server's synchronous_commit setting decides it")
@@ -159,13 +160,15 @@ def conninfo_to_url(conninfo: str) -> str:
     except psycopg.Error:
         # libpq's message may quote the password.
         raise ValueError(
-            f"{redact_url(conninfo)!r} is neither a URL nor a PostgreSQL connection string like 'host=db dbname=shop'"
+            "the given str is neither a URL nor a PostgreSQL connection string like 'host=db dbname=shop'"
         ) from None
     database = quote(str(parameters.pop("dbname", "")), safe="")
     return f"postgresql:///{database}?{urlencode(parameters)}"
 
 
 def _listen_parameters(url: str, store_query: dict[str, Any], pool: PoolConfig) -> dict[str, Any]:
+    if not isinstance(url, str):
+        raise TypeError(f"listen_url must be a str, got {describe_setting(url)}")
     scheme, location, options = parse_url(url, {})
     if scheme != "postgresql":
         raise ValueError(f"listen_url must begin with postgresql://, got {options.url!r}")

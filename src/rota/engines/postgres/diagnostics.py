@@ -51,8 +51,8 @@ FIELDS = {
     "database_bytes": "pg_database_size(current_database())",
     "connections": "(SELECT sum(numbackends)::bigint FROM pg_stat_database)",
     "notification_queue_percent": "(100 * pg_notification_queue_usage())::bigint",
-    "tables_without_autovacuum": "(SELECT coalesce(string_agg(relnamespace::regnamespace || '.' || relname, ', '),"
-    " '') FROM pg_class"
+    "tables_without_autovacuum": "(SELECT coalesce(string_agg("
+    "relnamespace::regnamespace || '.' || quote_ident(relname), ', '), '') FROM pg_class"
     " WHERE relnamespace = '{schema}'::regnamespace AND EXISTS (SELECT FROM pg_options_to_table(reloptions)"
     " WHERE option_name = 'autovacuum_enabled' AND NOT option_value::boolean))",
     **{name: f"current_setting('{name}')" for name in SETTINGS},

@@ -9,10 +9,15 @@ import json
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
+from rota.errors import PayloadTooLarge
+
 JSON = "%s::text::json"
 """The placeholder for the result of `to_json`."""
 BIGINTS = "%s::text::bigint[]"
 """The placeholder for the result of `to_bigints`."""
+
+MAX_CALL_BYTES = 1023 * 1024 * 1024
+"""The server closes the connection on a message of 1 GiB. The margin is for the statement and its small arguments."""
 
 WHOLE_QUEUE = ""
 """The group name under which a queue's own pause is stored."""
@@ -30,6 +35,15 @@ class Handle(Protocol):
     now: InjectedClock
     in_transaction: bool
     """Whether the operation is part of a transaction, which may hold its locks for a long time."""
+
+
+def check_call_size(size: int) -> None:
+    """Refuse a call that the server would not read, since the lost connection would look like an unknown outcome."""
+    if size > MAX_CALL_BYTES:
+        raise PayloadTooLarge(
+            f"one call can send PostgreSQL at most {MAX_CALL_BYTES} bytes, but this one has {size} or more, so nothing "
+            "was changed: split it into several calls"
+        )
 
 
 def to_bigints(values: Iterable[int]) -> str:

@@ -6,10 +6,20 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, Handle, to_bigints, to_json, without_nulls
+from rota.engines.postgres.parameters import (
+    BIGINTS,
+    JSON,
+    WHOLE_QUEUE,
+    Handle,
+    check_call_size,
+    to_bigints,
+    to_json,
+    without_nulls,
+)
 from rota.errors import LeaseLost
 from rota.model.rows import Claim, Settlement
 from rota.utils import tracebacks
+from rota.utils.validation import utf8_size
 
 ACK = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.ack(%s, %s, {BIGINTS}, {BIGINTS}, %s)")
 SETTLE = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.settle(%s, %s, {JSON}, %s, %s, %s)")
@@ -50,6 +60,7 @@ def _send(
         ((lost, skipped),) = yield ACK, (queue.now(), queue.name, ids, tokens, skip_locked)
     else:
         encoded = to_json(list(map(_encode, settlements)))
+        check_call_size(utf8_size(encoded))
         ((lost, skipped),) = yield SETTLE, (queue.now(), queue.name, encoded, skip_locked, strict, queue.in_transaction)
     return lost or [], skipped or []
 
