@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 import rota
+from rota.cli.commands import transfer
+from rota.contrib.celery.broker import MAX_MESSAGE_BYTES
 from support.cli import Cli
 from support.memory import MIB, at_most
 
@@ -39,11 +41,11 @@ def test_single_payload_keeps_its_line_breaks(run: Cli) -> None:
 def test_other_encodings_are_named(run: Cli, command: str, encoding: str) -> None:
     result = run(*command.split(), stdin="Zoë\r\nGrace\r\n".encode(encoding))
     assert (result.code, payloads(run)) == (2, [])
-    assert "save the text as UTF-8" in result.err
+    assert "save it as UTF-8" in result.err
 
 
 def test_wrong_byte_is_reported_on_its_own_line(run: Cli) -> None:
-    assert "line 3 is not valid UTF-8" in run("enqueue", "q", "--jsonl", "-", stdin=b'1\n2\n"\xe9"\n').err
+    assert "line 3: the text is not valid UTF-8" in run("enqueue", "q", "--jsonl", "-", stdin=b'1\n2\n"\xe9"\n').err
 
 
 @pytest.mark.parametrize("text", ['[\n  {"a": 1}\n]', '[{"a": 1},\n{"a": 2}]', f'["{"x" * 2**21}"]'], ids=len)
@@ -78,6 +80,18 @@ def test_header_limit(run: Cli) -> None:
     run.ok("import", stdin=f"{header:65536}\n{rest}")
 
 
+def test_limit_of_an_exports_other_lines(run: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert transfer.MAX_EXPORT_LINE > 6 * MAX_MESSAGE_BYTES
+    run.ok("enqueue", "q", "1")
+    export = run.ok("export").out
+    longest = max(map(len, export.splitlines()))
+    run.url = f"sqlite:///{tmp_path / 'copy.db'}"
+    monkeypatch.setattr(transfer, "MAX_EXPORT_LINE", longest - 1)
+    assert "longer than the limit" in run("import", stdin=export).err
+    monkeypatch.setattr(transfer, "MAX_EXPORT_LINE", longest)
+    run.ok("import", stdin=export)
+
+
 def test_export_may_have_long_lines(run: Cli, tmp_path: Path) -> None:
     with rota.open(run.url, max_payload_bytes=2 * LINE_LIMIT) as store:
         store.queue("q").enqueue("x" * LINE_LIMIT)
@@ -92,4 +106,4 @@ def test_oversized_line_is_not_read_whole(run: Cli, tmp_path: Path, command: str
     path = tmp_path / "large.json"
     path.write_bytes(b"x" * 6 * LINE_LIMIT)
     with at_most(4 * LINE_LIMIT):
-        assert "line 1 is longer than the limit" in run(*command.split(), str(path)).err
+        assert "line 1: the text is longer than the limit" in run(*command.split(), str(path)).err

@@ -65,7 +65,7 @@ LIMITS: dict[str, tuple[int, Callable[[rota.Store, int], object]]] = {
     "microbatch": (10**6, microbatch),
     "partitions": (16, lambda store, n: store.queue("q", partitions=n)),
     "rate": (10**6, lambda store, n: store.queue("q", rate=f"{n}/s")),
-    "redrive": (10_000, lambda store, n: store.queue("q").redrive(rota.DeadLetterFilter(), rate=n)),
+    "redrive": (10_000, lambda store, n: store.queue("q").redrive([1], rate=n)),
     "error filter": (65_536, lambda store, n: store.queue("q").dead_letters(rota.DeadLetterFilter(error="x" * n))),
     "cause filter": (65_536, lambda store, n: store.queue("q").dead_letters(rota.DeadLetterFilter(cause="x" * n))),
     "cron": (1_000, lambda store, n: store.schedules.put("s", cron(n), rota.JobSpec(1, queue="q"))),
@@ -163,7 +163,7 @@ def test_stream(store: rota.Store, size: int, state: str) -> None:
     app = rota.App(store)
     talk = app.task(lambda: rota.current_job().emit("x" * (size - 18)), name="talk", max_attempts=1, keep_done=60)
     result = talk.enqueue()
-    app.drain()
+    app.drain(raises=False)
     assert result.record().state == state
 
 
@@ -179,7 +179,7 @@ def test_threads_of_parallel(store: rota.Store, steps: int, limit: int, state: s
         rota.current_job().parallel({str(number): lambda: None for number in range(steps)}, limit=limit)
 
     result = fan_out.enqueue()
-    app.drain()
+    app.drain(raises=False)
     assert result.record().state == state
     assert state == "done" or "at most 1,000 threads" in result.record().last_error
 

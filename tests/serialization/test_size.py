@@ -79,7 +79,7 @@ def test_job_does_not_copy_an_oversized_value(use: str) -> None:
     app.drain()
     result = produce.enqueue(True)
     with at_most(10 * MIB):
-        app.drain()
+        app.drain(raises=False)
     assert "1048576" in result.record().last_error
 
 

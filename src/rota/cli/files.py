@@ -39,7 +39,7 @@ def read_lines(path: str, description: str, limit: int, *, first_limit: int | No
             progress.advance(task, len(line))
             line = line.removesuffix("\n")
             if problem := _find_problem(line, allowed):
-                raise UnreadableLine(f"line {number} {problem}{array_advice(line)}")
+                raise UnreadableLine(f"line {number}: the text {problem}{array_advice(line)}")
             yield line
             number, allowed = number + 1, limit
 
@@ -82,9 +82,9 @@ def _open_text(path: str, *, newline: str | None) -> Iterator[IO[str]]:
 
 def _find_problem(text: str, limit: int) -> str | None:
     if "\0" in text:
-        return "has NUL bytes, as UTF-16 and binary files do: save the text as UTF-8"
+        return "has NUL bytes, as UTF-16 and binary files do: save it as UTF-8"
     if not is_utf8(text):
-        return "is not valid UTF-8: save the text as UTF-8, and not as UTF-16 or in a legacy encoding"
+        return "is not valid UTF-8: save it as UTF-8, and not as UTF-16 or in a legacy encoding"
     if len(text) > limit:
         return f"is longer than the limit of {limit:,} characters"
     return None

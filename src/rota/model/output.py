@@ -110,7 +110,7 @@ class Output:
             tags.check_size(value, Budget(MAX_BYTES))
             text = to_strict_json(tags.tag(value), "emitted value", _EMITTED_TYPES)
         except PayloadTooLarge:
-            raise _too_large(f"over {MAX_BYTES}") from None
+            raise _too_large(f"more than {MAX_BYTES}") from None
         except RecursionError:
             raise PayloadError("the value contains itself, or is nested too deeply") from None
         with self._lock:

@@ -109,7 +109,7 @@ def encode_within(codec: Codec, obj: Any, limit: int) -> str:
     """Encode a value. Rota's own codecs raise `PayloadTooLarge` as soon as they know that it is far over `limit`."""
     # An inherited method does not count, because a subclass's `encode` may compress.
     bounded = type(codec).__dict__.get("_encode_within")
-    return bounded(codec, obj, limit) if bounded else codec.encode(obj)  # type: ignore[no-any-return]
+    return bounded(codec, obj, limit) if bounded else codec.encode(obj)
 
 
 def to_text(codec: Codec, obj: Any, limit: int) -> str:
@@ -200,12 +200,16 @@ def _spend(value: Any, depth: int, budget: int) -> int:
         return budget - (value.bit_length() >> 2)
     if value is None:
         return budget
-    if isinstance(value, float):
-        if math.isfinite(value):
-            return budget
-        raise _NotJson(f"{value!r} is not a finite number")
-    if not isinstance(value, (dict, list)):
+    if isinstance(value, (dict, list)):
+        return _spend_on_members(value, depth, budget)
+    if not isinstance(value, float):
         raise _NotJson(f"{type(value).__name__} is not a JSON type")
+    if not math.isfinite(value):
+        raise _NotJson(f"{value!r} is not a finite number")
+    return budget
+
+
+def _spend_on_members(value: dict[Any, Any] | list[Any], depth: int, budget: int) -> int:
     if depth == 0:
         raise _NotJson(f"nested deeper than {MAX_DEPTH} levels, or contains itself")
     is_dict = isinstance(value, dict)
