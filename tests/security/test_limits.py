@@ -190,3 +190,21 @@ def test_errors_quote_only_the_start_of_a_value(store: rota.Store, option: str, 
     with at_most(100_000), pytest.raises((TypeError, ValueError)) as caught:
         store.queue("q").enqueue(1, **{option: value})
     assert len(str(caught.value)) < 300
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("steps", "size", "state"),
+    [(10_000, 1, "done"), (10_001, 1, "dead"), (16, MIB - 1024, "done"), (16, MIB - 2, "dead")],
+)
+def test_checkpoints(store: rota.Store, steps: int, size: int, state: str) -> None:
+    app = rota.App(store)
+
+    @app.task(keep_done=60)
+    def collect() -> None:
+        for number in range(steps):
+            rota.current_job().step(str(number), lambda: "x" * size)
+
+    result = collect.enqueue()
+    app.drain(raises=False)
+    assert result.record().state == state

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 import reprlib
 from collections.abc import Mapping
 
 _LENGTH = 80
+_WORD = re.compile(r"[a-z]{0,10}")
 
 _short = reprlib.Repr()
 _short.maxlevel = 3
@@ -21,7 +23,7 @@ def excerpt(value: object) -> str:
 
 
 def describe_setting(value: object) -> str:
-    """Return a number or a constant as it is, and only the type of anything else, which may be a misplaced secret."""
-    if value is None or isinstance(value, int | float):
+    """Quote a number or a short word, such as a misspelled choice. Anything else may be a secret, so name its type."""
+    if value is None or isinstance(value, int | float) or (isinstance(value, str) and _WORD.fullmatch(value)):
         return repr(value)
     return f"the class {value.__name__}" if isinstance(value, type) else f"a value of type {type(value).__name__}"

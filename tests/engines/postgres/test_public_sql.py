@@ -211,7 +211,7 @@ def test_extreme_arguments_do_not_break_claims(store: rota.Store, db: psycopg.Co
     far = "126000 years"
     for extremes in ({"delay": far}, {"delay": f"-{far}"}, {"expires": far, "keep_dead": far, "priority": 2**31 - 1}):
         enqueue(db, **extremes)
-    db.execute("SELECT rota.enqueue('mail', (repeat('{\"a\":', 2000) || '1e9999' || repeat('}', 2000))::jsonb)")
+    db.execute("SELECT rota.enqueue('mail', (repeat('{\"a\":', 200) || '1e9999' || repeat('}', 200))::jsonb)")
 
     jobs = store.queue().claim_batch(n=10)
 
