@@ -156,7 +156,8 @@ def test_printed_script_creates_the_same_schema(
                 "SELECT table_name, column_name, data_type, column_default FROM information_schema.columns"
                 " WHERE table_schema = 'rota' UNION ALL SELECT tablename, indexname, indexdef, NULL FROM pg_indexes"
                 " WHERE schemaname = 'rota' UNION ALL SELECT proname, pg_get_function_identity_arguments(oid), prosrc,"
-                " array_to_string(proconfig, ',') FROM pg_proc WHERE pronamespace = 'rota'::regnamespace ORDER BY 1, 2"
+                " array_to_string(proconfig, ',') FROM pg_proc WHERE pronamespace = 'rota'::regnamespace"
+                " ORDER BY 1, 2, 3"
             ).fetchall()
 
     with psycopg.connect(empty_postgres_url, autocommit=True) as connection:

@@ -28,7 +28,7 @@ def test_files_are_private_to_their_owner(open_store: OpenStore, tmp_path: Path)
     assert modes == dict.fromkeys(("rota.db", "rota.db-wal", "rota.db-shm"), 0o600)
 
 
-@pytest.mark.parametrize("name", [os.fsdecode(b"caf\xe9.db"), "my jobs #1.db"], ids=["latin-1", "punctuation"])
+@pytest.mark.parametrize("name", [os.fsdecode(b"caf\xe9.db"), "my jobs#1.db"], ids=["latin-1", "punctuation"])
 def test_unusual_file_names_work(tmp_path: Path, name: str) -> None:
     with rota.open(f"sqlite:///{tmp_path}/{name}") as store:
         store.queue().enqueue("job")

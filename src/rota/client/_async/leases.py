@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from rota.client import claims
 from rota.client._async import runtime
 from rota.client.claims import ClaimedJob
 from rota.client.context import QueueContext
 from rota.client.session import POLL_INTERVAL, Tx
-from rota.errors import EngineBusy
+from rota.errors import EngineBusy, RotaError
 from rota.model.rows import Claim, ClaimRequest, Settlement
 from rota.utils import units, validation
 from rota.utils.clock import ControllableClock, monotonic
@@ -18,6 +19,8 @@ from rota.utils.units import MICROSECONDS, Duration
 
 _MIN_SLEEP = 0.001
 _BUSY_SLEEP = 0.05
+_PRUNE_INTERVAL = units.MINUTE
+_PRUNE_CATCH_UP_INTERVAL = units.SECOND
 
 
 async def claim(
@@ -35,6 +38,7 @@ async def claim(
         n,
         None if visibility is None else units.positive(visibility, "visibility"),
         None if min_priority is None else units.priority(min_priority, "min_priority"),
+        keep_dead=session.transport_keep_dead.get(context.name),
     )
     timeout = units.not_negative(wait, "wait")
     session.check_outside_transaction("claims cannot join one, so claim first")
@@ -49,12 +53,25 @@ async def claim(
 
 async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Claim]:
     context.session.check_writable()
+    now = context.session.engine.now()
+    # The upper bound allows for a clock that has moved back.
+    if not now < context.session.prune_due_at.get(context.name, now) <= now + _PRUNE_INTERVAL:
+        await _prune(context, now)
     result = await runtime.claim(context, request)
     if result.dead_ids:
         context.session.notifier.wake(*result.dead_ids)
     if handle_options := context.consumer_options:
         handle_options.warn_if_ignored(result.claims, request, context.session.warned_options)
     return result.claims
+
+
+async def _prune(context: QueueContext, now: int) -> None:
+    """Free some lapsed keys, rates and pauses, which would pile up in a queue that no worker sweeps."""
+    session = context.session
+    session.prune_due_at[context.name] = now + _PRUNE_INTERVAL
+    with suppress(RotaError):  # The claim reports whatever also affects it.
+        if await runtime.call(session.engine, context.engine.prune):
+            session.prune_due_at[context.name] = now + _PRUNE_CATCH_UP_INTERVAL
 
 
 async def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout: int) -> list[Claim]:

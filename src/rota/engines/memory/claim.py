@@ -28,6 +28,8 @@ def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimR
         # worker crashed, the job would be dead-lettered without ever having started.
         if len(claims) >= request.n and rules.is_exhausted(job.attempts + 1, job.options.max_attempts):
             break
+        if request.keep_dead is not None and job.options.keep_dead is None:
+            job.options = job.options._replace(keep_dead=request.keep_dead)
         visibility = request.visibility or job.options.visibility
         claims.append(_lease(queue, job, store.next_id(), request.worker_id, visibility))
         if request.suspects == "first" and claims[-1].is_suspect:

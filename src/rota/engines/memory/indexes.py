@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count
@@ -79,10 +80,10 @@ class Heap(Generic[T, K]):
         self.discard(item)
         return key, item
 
-    def pop_until(self, key: K) -> list[T]:
-        """Remove and return the items with keys up to and including `key`."""
-        items = []
-        while self._heap and self._heap[0][0] <= key:
+    def pop_until(self, key: K, limit: float = math.inf) -> list[T]:
+        """Remove and return the items with keys up to and including `key`, but at most `limit`."""
+        items: list[T] = []
+        while self._heap and self._heap[0][0] <= key and len(items) < limit:
             items.append(self.pop()[1])
         return items
 

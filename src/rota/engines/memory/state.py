@@ -8,6 +8,7 @@ A job is *live* while it is pending or processing, and *finished* once it is don
 
 from __future__ import annotations
 
+import math
 import sys
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
@@ -328,10 +329,12 @@ class QueueState:
             self.key_retention.push(job.unique_key, self.now if at is None else at)
             self.prune_keys()
 
-    def prune_keys(self) -> None:
-        """Delete the unique keys whose release time has come."""
-        for key in self.key_retention.pop_until(self.now):
+    def prune_keys(self, limit: float = math.inf) -> int:
+        """Delete up to `limit` unique keys whose release time has come, and return their number."""
+        keys = self.key_retention.pop_until(self.now, limit)
+        for key in keys:
             del self.unique_keys[key]
+        return len(keys)
 
 
 @dataclass(slots=True)

@@ -20,6 +20,7 @@ PURGE_CHUNK = Statement(
     FROM {{schema}}.list_jobs(%s, %s, {JSON}, {rules.CHUNK_SIZE}, %s, false) WHERE id < %s"""
 )
 SWEEP = Statement("SELECT * FROM {schema}.sweep(%s, %s)")
+PRUNE = Statement("SELECT {schema}.prune(%s, %s)")
 SWEEP_KEYS = Statement("SELECT * FROM {schema}.sweep_keys(%s, %s, %s)")
 STORE_OPTIONS = Statement(f"SELECT {{schema}}.store_options(%s, %s, {JSON}, {JSON}, %s)")
 
@@ -48,6 +49,12 @@ def sweep(queue: Handle) -> Steps[int]:
         with bulk_step("sweep", has_changes=total > 0):
             ((cursor,),) = yield SWEEP_KEYS, (queue.now(), queue.name, cursor)
     return total
+
+
+def prune(queue: Handle) -> Steps[bool]:
+    """Delete one chunk of lapsed keys, groups and pauses, and return whether there may be more."""
+    ((has_more,),) = yield PRUNE, (queue.now(), queue.name)
+    return bool(has_more)
 
 
 def store_options(now: int | None, queue: str, options: dict[str, Any]) -> Steps[None]:

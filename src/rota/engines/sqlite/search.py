@@ -5,6 +5,7 @@ back short, with a cursor to continue from.
 """
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import Any, NamedTuple
 
 from rota.engines.sqlite.database import MAX_INTEGER, Database, to_json
@@ -167,35 +168,37 @@ def failures(db: Database, queue: StoredQueue, where: JobFilter, limit: int) -> 
         "until": MAX_INTEGER if where.until is None else where.until,
     }
     if where.cause is None:
-        causes = db.column(f"{_select_causes(source)} LIMIT {rules.CAUSE_LIMIT}", **params)
+        # Only the causes that have a match count towards the limit. Without a filter, they all do.
+        cap = f"LIMIT {rules.CAUSE_LIMIT}" if where == JobFilter("dead") else ""
+        causes = db.column(f"{_select_causes(source)} {cap}", **params)
     else:
         causes = [where.cause]
     scan = _Scan(
         f"{source} AND cause = :cause AND finished_at >= :since AND finished_at < :until",
         _condition(where, FINISHED_CONDITIONS),
     )
-    error_groups = [group for cause in causes if (group := _count_cause(db, scan, params | {"cause": cause}))]
-    error_groups.sort(key=lambda group: (-group.jobs, group.cause))
+    matching = (group for cause in causes if (group := _count_cause(db, scan, params | {"cause": cause})))
+    error_groups = sorted(islice(matching, rules.CAUSE_LIMIT), key=lambda group: (-group.jobs, group.cause))
     return [_add_details(db, scan, params | {"cause": group.cause}, group) for group in error_groups[:limit]]
 
 
 def _count_cause(db: Database, scan: _Scan, params: Params) -> ErrorGroupRow | None:
-    """Summarize the latest deaths with one cause. `_add_details` fills in the remaining fields."""
-    examined, jobs, first_at, last_at = db.first(
-        f"""SELECT count(*), count(died_at), min(died_at), max(died_at) FROM (
-            SELECT iif({scan.condition}, finished_at, NULL) AS died_at FROM {scan.source}
+    """Summarize the latest matching deaths with one cause. `_add_details` fills in the remaining fields."""
+    jobs, last_at = db.first(
+        f"""SELECT count(*), max(finished_at) FROM (
+            SELECT finished_at FROM {scan.source} AND {scan.condition}
             ORDER BY finished_at DESC LIMIT {rules.COUNT_LIMIT + 1})""",
         **params,
     )
     if not jobs:
         return None
-    is_capped = examined > rules.COUNT_LIMIT
-    return ErrorGroupRow(params["cause"], min(jobs, rules.COUNT_LIMIT), is_capped, first_at, last_at, 0, "", ())
+    is_capped = jobs > rules.COUNT_LIMIT
+    return ErrorGroupRow(params["cause"], min(jobs, rules.COUNT_LIMIT), is_capped, 0, last_at, 0, "", ())
 
 
 def _add_details(db: Database, scan: _Scan, params: Params, group: ErrorGroupRow) -> ErrorGroupRow:
-    oldest_at, oldest_matches = db.first(
-        f"SELECT finished_at, {scan.condition} FROM {scan.source} ORDER BY finished_at LIMIT 1", **params
+    first_at = db.scalar(
+        f"SELECT finished_at FROM {scan.source} AND {scan.condition} ORDER BY finished_at LIMIT 1", **params
     )
     example, last_error = db.first(
         f"""SELECT id, last_error FROM rota_finished_jobs
@@ -205,11 +208,10 @@ def _add_details(db: Database, scan: _Scan, params: Params, group: ErrorGroupRow
     )
     minutes = [
         db.scalar(
-            f"SELECT count(*) FROM (SELECT {scan.condition} AS is_match FROM {scan.source} LIMIT :cap) WHERE is_match",
+            f"SELECT count(*) FROM (SELECT 1 FROM {scan.source} AND {scan.condition} LIMIT :cap)",
             cap=rules.MINUTE_COUNT_LIMIT if group.capped else rules.COUNT_LIMIT,
             **params | {"since": max(start, params["since"]), "until": min(start + MINUTE, params["until"])},
         )
         for start in range(rules.first_minute(db.now, rules.HISTORY_MINUTES), db.now + 1, MINUTE)
     ]
-    first_at = oldest_at if oldest_matches else group.first_at
     return group._replace(first_at=first_at, example=example, last_error=last_error, minutes=minutes)

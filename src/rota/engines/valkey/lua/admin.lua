@@ -64,6 +64,15 @@ function api.run_now(queue, request)
     return true
 end
 
+-- Pauses a partition because a job in another one has paused the queue.
+-- Request: reason, duration
+function api.extend_pause(queue, request)
+    if queue.exists then
+        pauses.extend(queue, pauses.QUEUE, request.reason, now + request.duration)
+    end
+    return true
+end
+
 -- Request: group?, reason?, ends_at?
 function api.pause(queue, request)
     if not queue.exists then
@@ -146,6 +155,31 @@ function api.sweep(queue)
         RETENTION_HANDLERS[kind](queue, subject)
     end
     return {count, #due == CHUNK_SIZE}
+end
+
+-- Deletes a chunk of lapsed keys and rates, and returns whether there may be more. Pauses end by their own timers.
+--
+-- Finished jobs are in the same index, and stay at its front until someone sweeps. "prune_offset" counts those that the
+-- current pass has stepped over. If a sweep makes it too large, the next pass finds what this one has missed.
+function api.prune(queue)
+    local keys = queue.keys
+    local offset = tonumber(db.call('HGET', keys.meta, 'prune_offset')) or 0
+    local count = math.min(db.call('ZCOUNT', keys.retention, '-inf', now) - offset, CHUNK_SIZE)
+    for _, member in ipairs(count > 0 and db.call('ZRANGE', keys.retention, offset, offset + count - 1) or {}) do
+        local kind, subject = timers.parse(member)
+        if kind == 'job' then
+            offset = offset + 1
+        else
+            timers.cancel_retention(queue, kind, subject)
+            RETENTION_HANDLERS[kind](queue, subject)
+        end
+    end
+    if count == CHUNK_SIZE then
+        db.write('HSET', keys.meta, 'prune_offset', offset)
+    else
+        db.write('HDEL', keys.meta, 'prune_offset')
+    end
+    return count == CHUNK_SIZE
 end
 
 -- Redriving

@@ -48,25 +48,27 @@ DECLARE
 BEGIN
     RETURN QUERY
     WITH frequent AS MATERIALIZED (
-        SELECT c.cause, summary.* FROM (SELECT cause FROM _causes(p_queue, f) AS cause LIMIT {CAUSE_LIMIT}) c, LATERAL (
-            SELECT least(count(matched_at), {COUNT_LIMIT}) AS jobs, count(*) > {COUNT_LIMIT} AS capped,
-                min(matched_at) AS first_at, max(matched_at) AS last_at
-            FROM (SELECT CASE WHEN _matches_details(j, f) THEN finished_at END AS matched_at FROM finished_jobs j
-                WHERE _died_of(j, p_queue, c.cause, f)
-                ORDER BY finished_at DESC LIMIT {COUNT_LIMIT} + 1) newest) summary
-        WHERE jobs > 0 ORDER BY jobs DESC, c.cause COLLATE "C" LIMIT p_limit
+        SELECT * FROM (
+            SELECT cause, summary.* FROM _causes(p_queue, f) AS c (cause), LATERAL (
+                SELECT least(count(*), {COUNT_LIMIT}) AS jobs, count(*) > {COUNT_LIMIT} AS capped,
+                    max(finished_at) AS last_at
+                FROM (SELECT finished_at FROM finished_jobs j
+                    WHERE _died_of(j, p_queue, c.cause, f) AND _matches_details(j, f)
+                    ORDER BY finished_at DESC LIMIT {COUNT_LIMIT} + 1) newest) summary
+            WHERE jobs > 0 LIMIT {CAUSE_LIMIT}) matching
+        ORDER BY jobs DESC, cause COLLATE "C" LIMIT p_limit
     )
-    SELECT c.cause, jobs, capped, coalesce(oldest.matched_at, first_at), last_at, example.id, example.last_error,
+    SELECT c.cause, jobs, capped, oldest.finished_at, last_at, example.id, example.last_error,
         ARRAY(
-            SELECT (SELECT count(*) FILTER (WHERE matches) FROM (
-                SELECT _matches_details(j, f) AS matches FROM finished_jobs j
-                WHERE _died_of(j, p_queue, c.cause, f)
+            SELECT (SELECT count(*) FROM (
+                SELECT FROM finished_jobs j
+                WHERE _died_of(j, p_queue, c.cause, f) AND _matches_details(j, f)
                     AND finished_at >= minute * {MINUTE} AND finished_at < (minute + 1) * {MINUTE}
                 ORDER BY finished_at LIMIT CASE WHEN capped THEN {MINUTE_COUNT_LIMIT} END) died)
             FROM generate_series(v_this_minute - {HISTORY_MINUTES} + 1, v_this_minute) AS minute)
     FROM frequent c,
-        LATERAL (SELECT CASE WHEN _matches_details(j, f) THEN finished_at END AS matched_at FROM finished_jobs j
-            WHERE _died_of(j, p_queue, c.cause, f) ORDER BY finished_at LIMIT 1) oldest,
+        LATERAL (SELECT finished_at FROM finished_jobs j
+            WHERE _died_of(j, p_queue, c.cause, f) AND _matches_details(j, f) ORDER BY finished_at LIMIT 1) oldest,
         -- "+ 0" keeps the planner from walking the index by ID.
         LATERAL (SELECT id, last_error FROM finished_jobs j
             WHERE _died_of(j, p_queue, c.cause, f) AND finished_at = last_at AND _matches_details(j, f)
