@@ -13,8 +13,10 @@ from typing import Any
 import psycopg
 import pytest
 from psycopg.types.json import Jsonb
+from starlette.testclient import TestClient
 
 import rota
+import rota.web
 from rota.engines.postgres import parameters
 from rota.utils import validation
 from support.memory import MIB, at_most
@@ -208,3 +210,12 @@ def test_checkpoints(store: rota.Store, steps: int, size: int, state: str) -> No
     result = collect.enqueue()
     app.drain(raises=False)
     assert result.record().state == state
+
+
+@pytest.mark.parametrize(("size", "status"), [(65_536, 303), (65_537, 413)])
+def test_dashboard_form(store: rota.Store, size: int, status: int) -> None:
+    store.queue("q").enqueue(1)
+    client = TestClient(rota.web.app(store, authorize=lambda request, action: True), follow_redirects=False)
+    headers = {"Sec-Fetch-Site": "same-origin", "Content-Type": "application/x-www-form-urlencoded"}
+    body = "queue=q&padding=".ljust(size, "x")
+    assert client.post("/actions/pause", content=body, headers=headers).status_code == status

@@ -107,7 +107,7 @@ class Output:
     def emit(self, value: Any) -> None:
         """Buffer a copy of a value that needs no annotation, or raise `PayloadError`."""
         try:
-            tags.check_size(value, Budget(MAX_BYTES))
+            tags.check_size(value, lambda: Budget(MAX_BYTES))
             text = to_strict_json(tags.tag(value), "emitted value", _EMITTED_TYPES)
         except PayloadTooLarge:
             raise _too_large(f"more than {MAX_BYTES}") from None

@@ -53,7 +53,7 @@ def children(value: Any) -> Mapping[Any, Any] | None:
         return dict(enumerate(value))
     if isinstance(value, pydantic.BaseModel):
         fields = {name: vars(value).get(name) for name in type(value).model_fields}
-        return fields | (value.model_extra or {}) | (value.__pydantic_private__ or {})
+        return fields | (value.__pydantic_extra__ or {}) | (value.__pydantic_private__ or {})
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
     return None

@@ -16,6 +16,8 @@ from rota.serialization.nested import SCALARS, SEQUENCES, Path, ValidationError,
 from rota.serialization.unions import Unions
 from rota.utils.validation import describe_multiple_values
 
+_KEYED = (dict, set, frozenset)
+
 
 def check_unchanged(sent: Any, received: Any, unions: Unions, path: Path = ()) -> None:
     """Raise a ValidationError for the first part of a value that differs after a round trip."""
@@ -23,7 +25,7 @@ def check_unchanged(sent: Any, received: Any, unions: Unions, path: Path = ()) -
         problem := describe_multiple_values(sent) or unions.describe_confusion(sent, received)
     ):
         raise ValidationError(path, problem)
-    if isinstance(sent, dict | set | frozenset) and isinstance(received, dict | set | frozenset) and unions:
+    if isinstance(sent, _KEYED) and isinstance(received, _KEYED) and unions:
         _check_keys(sent, received, unions, path)
     if isinstance(sent, SEQUENCES) and isinstance(received, SEQUENCES):
         _check_items(sent, received, unions, path)
@@ -43,7 +45,7 @@ def check_unchanged(sent: Any, received: Any, unions: Unions, path: Path = ()) -
 
 
 def _check_items(sent: Sequence[Any], received: Sequence[Any], unions: Unions, path: Path) -> None:
-    if not _is_same_kind(sent, received) or len(sent) != len(received):
+    if not isinstance(sent, type(received)) or len(sent) != len(received):
         raise ValidationError(path, _describe_change(sent, received))
     if isinstance(sent, deque) and sent.maxlen not in (None, getattr(received, "maxlen", None)):
         problem = f"the deque would lose its maxlen of {sent.maxlen}: pass deque(items), and the bound separately"
@@ -71,6 +73,8 @@ def has_all_members(sent: Any, received: Any) -> bool:
 
 
 def _is_same_kind(sent: Any, received: Any) -> bool:
+    if type(sent) is type(received):
+        return True
     if isinstance(sent, Mapping | Sequence):
         return isinstance(sent, type(received))
     # A generic model such as Page(...) is read back as its subclass Page[int].

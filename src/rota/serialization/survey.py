@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from itertools import chain
 from typing import Any
+from uuid import UUID
 
 import pydantic
 
 from rota.serialization.budget import MAX_SHRINKAGE, SMALL, FindBudget
 from rota.serialization.nested import TABLE_PROBLEM, Path, ValidationError, check_depth, children, format_path, is_table
+
+_FIXED_SIZE = frozenset({type(None), bool, float, date, datetime, time, timedelta, UUID})
 
 
 class Survey:
@@ -43,8 +48,7 @@ class Survey:
         check_depth(path)
         if isinstance(value, dict):
             self._charge(weight * 2 * len(value))
-            self._visit_all(enumerate(value), path, weight)
-            self._visit_all(value.items(), path, weight)
+            self._visit_all(chain(enumerate(value), value.items()), path, weight)  # The keys, then the values.
         elif isinstance(value, (list, tuple, deque, set, frozenset)):
             self._charge(weight * 2 * len(value))
             self._visit_all(enumerate(value), path, weight)
@@ -57,7 +61,7 @@ class Survey:
             self._charge(weight * len(str(value)))
         elif isinstance(value, (Sequence, Set, Mapping)):
             self._charge(weight * len(value))
-        elif isinstance(value, Iterator):  # pydantic would exhaust it, and it may be endless.
+        elif isinstance(value, Iterator) and weight == 1:  # pydantic would exhaust it, and it may be endless.
             problem = f"{type(value).__name__} would arrive as list: convert it to list, since it can be read only once"
             raise ValidationError(path, problem)
 
@@ -69,9 +73,10 @@ class Survey:
                 size += len(member)
             elif kind is int:
                 size += member.bit_length() >> 2
-            elif member is not None and kind is not float and kind is not bool:
+            elif kind not in _FIXED_SIZE:
                 self._visit(member, (*path, key), weight)
-        self._charge(weight * size)
+        if size:
+            self._charge(weight * size)
 
     def _visit_model(self, model: pydantic.BaseModel, path: Path, weight: float) -> None:
         if is_table(type(model)):  # The schema does not reveal a row that is annotated as `Any` or as its base class.
@@ -82,5 +87,5 @@ class Survey:
         self._charge(weight * 2 * len(given))
         self._visit_all([member for member in members if member[0] in given], path, weight)
         # Defaults and private attributes are not stored, unless they have been changed in place.
-        if others := [member for member in members if member[0] not in given]:
+        if others := [member for member in members if member[0] not in given and member[1] is not None]:
             self._visit_all(others, path, min(weight, 1 / MAX_SHRINKAGE))

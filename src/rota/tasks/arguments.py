@@ -7,6 +7,7 @@ from typing import Any
 from rota.errors import PayloadError, PayloadTooLarge
 from rota.serialization.budget import FindBudget, unlimited
 from rota.serialization.codecs import JSON
+from rota.serialization.tags import check_size, tag, untag
 
 Args = tuple[Any, ...]
 Kwargs = dict[str, Any]
@@ -26,12 +27,10 @@ class UnknownSignature:
 
     def dump(self, args: Args, kwargs: Kwargs, find_budget: FindBudget = unlimited) -> dict[str, Any]:
         """Return a copy of the keyword arguments. Raise TypeError for a value that needs an annotation."""
-        from rota.serialization.tags import check_size, tag
-
         if args:
             raise TypeError(f"{self._task} is not imported, so its parameter names are unknown: pass keyword arguments")
         try:
-            check_size(kwargs, find_budget())
+            check_size(kwargs, find_budget)
             payload: dict[str, Any] = JSON.decode(JSON.encode({name: tag(value) for name, value in kwargs.items()}))
         except PayloadTooLarge:
             raise
@@ -41,6 +40,4 @@ class UnknownSignature:
 
     def load_result(self, data: Any) -> Any:
         """Return the stored result with its tags resolved."""
-        from rota.serialization.tags import untag
-
         return untag(data)

@@ -58,7 +58,7 @@ async def read_form(request: Request) -> Form:
     async for chunk in request.stream():
         body += chunk
         if len(body) > _MAX_FORM_BYTES:
-            raise HTTPException(413, "Nothing was changed: the form is too large.")
+            raise HTTPException(413, f"Nothing was changed: the form is too large (over {_MAX_FORM_BYTES:,} bytes).")
     try:
         return Form(parse_qsl(body.decode(), errors="strict"))
     except ValueError:
