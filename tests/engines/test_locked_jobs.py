@@ -47,7 +47,7 @@ def outside(store: rota.Store) -> Iterator[Callable[..., Any]]:
 def lock(sample: SampleQueue, job: rota.JobRecord, tx: Any) -> None:
     """Lock a job with a call that its state allows."""
     if job.state == "pending":
-        assert sample.queue.enqueue_many([sample.spec(job.payload)], tx=tx) == [job.id]
+        assert sample.queue.enqueue_many([sample.spec(job.payload, group=job.group)], tx=tx) == [job.id]
     elif job.state == "processing":
         lease = sample.new_lease if job.id == sample.new_lease.id else sample.leases[job.payload]
         assert lease.ack(tx=tx)

@@ -119,6 +119,7 @@ def test_one_sweep_deletes_more_than_a_chunk_of_batches(postgres_url: str) -> No
         queue = store.queue("parts")
         for _ in range(rules.CHUNK_SIZE + 1):
             queue.start_batch([], rota.JobSpec("then"))
+        queue.ack_batch(queue.claim_batch("worker", rules.CHUNK_SIZE + 1), "worker")
         clock.advance(7 * 86_400)
 
         queue.sweep_expired()
