@@ -78,7 +78,8 @@ CREATE TYPE rota.new_job AS (
 	on_conflict text,
 	headers text,
 	payload_at integer,
-	payload_size integer
+	payload_size integer,
+	holder_names text[]
 );
 CREATE TYPE rota.settlement AS (
 	id bigint,
@@ -235,6 +236,7 @@ CREATE FUNCTION rota._count_ready(p_now bigint, p_queue text, p_limit bigint DEF
 CREATE FUNCTION rota._count_retrying(p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._current_group_state(p_options rota.queues, p_group_key text) RETURNS rota.groups LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._delete_idle_groups(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._delete_lapsed_pauses(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE TABLE rota.finished_jobs (
     id bigint NOT NULL,
     run_at bigint NOT NULL,
@@ -360,6 +362,7 @@ CREATE FUNCTION rota._is_expired(j rota.jobs, p_now bigint) RETURNS boolean LANG
     SELECT (j.expires_at <= p_now) IS TRUE
 $$;
 CREATE FUNCTION rota._is_followed(p_now bigint, p_job rota.jobs) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._is_foreign_key(p_options rota.queues, p_job rota.new_job) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._is_last_attempt(j rota.jobs) RETURNS boolean LANGUAGE sql IMMUTABLE
     AS $$
     SELECT (j.attempts + 1 >= j.max_attempts) IS TRUE
@@ -380,7 +383,9 @@ CREATE TABLE rota.unique_keys (
     unique_key text NOT NULL COLLATE pg_catalog."C",
     job_id bigint,
     until bigint DEFAULT 0 NOT NULL,
-    sweep_at bigint
+    sweep_at bigint,
+    name text,
+    "group" text
 );
 CREATE FUNCTION rota._key_holder(p_now bigint, k rota.unique_keys) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._key_time(p_key numeric) RETURNS bigint LANGUAGE sql IMMUTABLE
@@ -594,6 +599,69 @@ CREATE FUNCTION rota._priority_end(p_priority bigint) RETURNS numeric LANGUAGE s
     AS $$
     SELECT (0.5 - p_priority) * 1e40
 $$;
+CREATE FUNCTION rota._private__checked_headers(p_headers jsonb) RETURNS text LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private__checked_name(p_value text, p_name text) RETURNS text LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private__checked_time(p_seconds numeric, p_name text, p_may_be_negative boolean) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private__get_checkpoint(p_queue text, p_id bigint, p_name text) RETURNS text LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._private__group_jobs(p_group_key text, p_stage text, p_from numeric DEFAULT '-Infinity'::numeric) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._private__group_key(p_queue text, p_group text) RETURNS text LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT p_queue || chr(31) || p_group
+$$;
+CREATE FUNCTION rota._private__group_order(j rota.jobs, p_ordered boolean) RETURNS numeric LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._private__group_priority(p_group_key text, p_from numeric DEFAULT NULL::numeric) RETURNS integer LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._private__group_state(p_group_key text) RETURNS SETOF rota.groups LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._private__has_checkpoint(p_queue text, p_id bigint, p_name text) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._private__holds_group(p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._private__insert_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_payloads bytea, p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private__insert_unique_job(p_now bigint, p_options rota.queues, p_job rota.new_job, p_batch bigint, OUT o_id bigint, OUT o_is_duplicate boolean, OUT o_is_refused boolean) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private__is_delayed(p_now bigint, p_run_at bigint, p_enqueued_at bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT p_run_at > greatest(p_now, p_enqueued_at)
+$$;
+CREATE FUNCTION rota._private__is_exhausted(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (j.worker_id IS NOT NULL AND j.attempts >= j.max_attempts AND j.claim_expires_at < p_now) IS TRUE
+$$;
+CREATE FUNCTION rota._private__is_expired(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (j.expires_at <= p_now) IS TRUE
+$$;
+CREATE FUNCTION rota._private__is_followed(p_now bigint, p_job rota.jobs) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._private__is_foreign_key(p_options rota.queues, p_job rota.new_job) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._private__is_read_committed() RETURNS boolean LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._private__job(p_queue text, p_id bigint) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._private__job_row(p_queue text, p_id bigint) RETURNS TABLE(row_id tid) LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._private__key_holder(p_now bigint, k rota.unique_keys) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._private__lock_jobs(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private__lock_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private__payload(p_own text, p_payloads bytea, p_at integer, p_size integer) RETURNS text LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._private__queue_options(p_queue text) RETURNS rota.queues LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._private__replace_holder(p_now bigint, p_options rota.queues, p_id bigint, p_job rota.new_job) RETURNS text LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private__requeue(p_now bigint, p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._private__require(p_is_valid boolean, p_name text, p_rule text, p_value text) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private__waiting_key(p_stage text, p_ordered boolean, p_priority integer, p_run_at bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE
+        WHEN p_stage = 'expired' OR p_stage = 'blocked' AND p_ordered THEN p_id
+        WHEN p_stage = 'scheduled' THEN _private_sort_key(0, p_run_at, p_id)
+        ELSE _private_sort_key(p_priority, p_run_at, p_id)
+    END
+$$;
+CREATE FUNCTION rota._private__waiting_stage(p_now bigint, p_ordered boolean, p_group text, p_run_at bigint, p_enqueued_at bigint, p_expires_at bigint) RETURNS text LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE
+        WHEN p_expires_at <= p_now THEN 'expired'
+        WHEN p_ordered AND p_group IS NOT NULL THEN 'blocked'
+        WHEN _private__is_delayed(p_now, p_run_at, p_enqueued_at) THEN 'scheduled'
+        WHEN p_group IS NOT NULL THEN 'blocked'
+        ELSE 'ready'
+    END
+$$;
+CREATE FUNCTION rota._private_clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
+CREATE FUNCTION rota._private_protect_id_sequence() RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._private_sort_key(p_priority integer, p_time bigint, p_sequence bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
+    RETURN ((((p_priority)::numeric * '-10000000000000000000000000000000000000000'::numeric) + ((p_time)::numeric * '100000000000000000000'::numeric)) + (p_sequence)::numeric);
 CREATE FUNCTION rota._processing_ids(p_queue text) RETURNS TABLE(id bigint) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._put_checkpoint(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._queue_options(p_queue text) RETURNS rota.queues LANGUAGE plpgsql STABLE AS '';
@@ -673,18 +741,90 @@ CREATE FUNCTION rota.cancel_children(p_now bigint, p_queue text, p_batch bigint)
 CREATE FUNCTION rota.check_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.checkpoint_values(p_queue text, p_id bigint, p_names json) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean, p_keep_dead bigint) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
 CREATE FUNCTION rota.count_unblocked(p_now bigint, p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.dump_jobs(p_queue text, p_id bigint, p_limit bigint) RETURNS TABLE(job rota.all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.enqueue(task text, arguments jsonb DEFAULT '{}'::jsonb, queue text DEFAULT 'default'::text, "group" text DEFAULT NULL::text, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, priority integer DEFAULT 0, expires interval DEFAULT NULL::interval, unique_key text DEFAULT NULL::text, unique_for interval DEFAULT NULL::interval, unique_until text DEFAULT NULL::text, on_conflict text DEFAULT 'return'::text, headers jsonb DEFAULT NULL::jsonb, max_attempts integer DEFAULT '-2147483647'::integer, backoff interval DEFAULT '00:00:05'::interval, keep_done interval DEFAULT '00:00:00'::interval, keep_dead interval DEFAULT NULL::interval) RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER AS '';
+CREATE FUNCTION rota.enqueue(task text, arguments jsonb DEFAULT '{}'::jsonb, queue text DEFAULT 'default'::text, "group" text DEFAULT NULL::text, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, priority integer DEFAULT 0, expires interval DEFAULT NULL::interval, unique_key text DEFAULT NULL::text, unique_for interval DEFAULT NULL::interval, unique_until text DEFAULT NULL::text, on_conflict text DEFAULT 'return'::text, headers jsonb DEFAULT NULL::jsonb, max_attempts integer DEFAULT '-2147483647'::integer, backoff interval DEFAULT '00:00:05'::interval, keep_done interval DEFAULT '00:00:00'::interval, keep_dead interval DEFAULT NULL::interval) RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER
+    AS $_$
+DECLARE
+    v_options "rota".queues := _private__queue_options(_private__checked_name(coalesce(queue, 'default'), 'queue'));
+    v_job "rota".new_job;
+    v_result pg_catalog.record;
+    v_wait bigint;
+BEGIN
+   
+    IF current_setting('server_encoding') = 'SQL_ASCII' THEN
+        PERFORM convert_from(
+            convert_to(concat_ws(' ', task, arguments, queue, "group", unique_key, headers), 'SQL_ASCII'), 'UTF8');
+    END IF;
+    v_job.name := _private__checked_name(task, 'task');
+    v_job.payload := coalesce(arguments, '{}');
+    v_job."group" := _private__checked_name("group", 'group');
+    v_job.delay := _private__checked_time(extract(epoch FROM delay), 'delay', true);
+    v_job.run_at := _private__checked_time(extract(epoch FROM run_at), 'run_at', true);
+    v_job.priority := coalesce(priority, 0);
+    v_job.expires := _private__checked_time(extract(epoch FROM expires), 'expires', true);
+    v_job.unique_key := _private__checked_name(unique_key, 'unique_key');
+    v_job.unique_for := _private__checked_time(extract(epoch FROM unique_for), 'unique_for', false);
+    v_job.on_conflict := coalesce(on_conflict, 'return');
+    v_job.headers := _private__checked_headers(headers);
+    v_job.visibility := 300000000;
+    v_job.max_attempts := max_attempts;
+    v_job.backoff := _private__checked_time(coalesce(extract(epoch FROM backoff), 5), 'backoff', false);
+    v_job.keep_done := _private__checked_time(coalesce(extract(epoch FROM keep_done), 0), 'keep_done', false);
+    v_job.keep_dead := _private__checked_time(extract(epoch FROM keep_dead), 'keep_dead', false);
+    PERFORM _private__require(task IS NOT NULL, 'task', 'the name of a task', task),
+        _private__require(NOT starts_with(task, 'rota.'), 'task', 'free of the reserved prefix "rota."', task),
+        _private__require(NOT starts_with(queue, 'rota.'), 'queue', 'free of the reserved prefix "rota."', queue),
+        _private__require(jsonb_typeof(arguments) = 'object', 'arguments', 'a JSON object', jsonb_typeof(arguments)),
+        _private__require(octet_length(v_job.payload) <= 1048576, 'arguments', 'at most 1048576 bytes',
+            octet_length(v_job.payload) || ' bytes'),
+        _private__require(NOT jsonb_path_exists(arguments,
+                'strict $.**{200} ? (@.type() == "object" || @.type() == "array")'),
+            'arguments', 'nested at most 200 levels deep', 'more'),
+        _private__require(priority >= -2147483647, 'priority', '-2147483647 or more', priority::text),
+        _private__require(max_attempts >= 1 OR max_attempts = -2147483647,
+            'max_attempts', '1 or more, or NULL for no limit', max_attempts::text),
+        _private__require(v_job.backoff <= 3600000000, 'backoff', 'at most an hour', backoff::text),
+        _private__require(on_conflict IN ('return', 'replace', 'raise'), 'on_conflict', 'return, replace or raise', on_conflict),
+        _private__require("group" IS NOT NULL OR NOT v_options.transport, 'group', 'given for a transport', "group"),
+        _private__require(unique_until IN ('finish', 'start'), 'unique_until', 'finish or start', unique_until),
+        _private__require(unique_key IS NOT NULL
+                OR (v_job.on_conflict = 'return' AND num_nonnulls(unique_for, unique_until) = 0),
+            'unique_key', 'given with on_conflict, unique_for or unique_until', unique_key),
+        _private__require(unique_until <> 'start' OR unique_for IS NULL, 'unique_for', 'NULL if unique_until is start',
+            unique_for::text);
+    v_wait := greatest(coalesce(v_job.delay, v_job.run_at - _private_clock(NULL)), 0);
+    PERFORM _private__require(v_job.expires > v_wait, 'expires',
+        format('longer than the %s s until the job is due (delay or run_at)', v_wait / 1e6::float8), expires::text);
+   
+    IF unique_key IS NOT NULL AND coalesce(unique_until = 'finish', v_job.on_conflict <> 'replace') THEN
+        v_job.unique_for := coalesce(v_job.unique_for, 0);
+    END IF;
+    IF unique_key ~ '^(-?[0-9]+([.][0-9]+)?|[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){4}[0-9a-fA-F]{8})$' THEN
+        v_job.holder_names := ARRAY[task];
+    END IF;
+    PERFORM _private_protect_id_sequence();
+   
+    SELECT * INTO v_result FROM _private__insert_unique_job(NULL, v_options, v_job, NULL);
+    IF v_result.o_is_refused THEN
+        RAISE unique_violation USING MESSAGE = format(
+            'job %s in queue %L already holds the unique key %L', v_result.o_id, v_options.name, unique_key)
+            || CASE WHEN v_result.o_is_duplicate THEN ''
+                ELSE ', but belongs to another task or group: start each key with its purpose or its group' END;
+    END IF;
+    RETURN v_result.o_id;
+END $_$;
 CREATE FUNCTION rota.enqueue_jobs(p_now bigint, p_queue text, p_jobs json, p_payloads bytea, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT o_now bigint, OUT o_options text, OUT o_queue_pause text, OUT o_group_pause text, OUT o_next_id bigint, OUT o_running_ids bigint[], OUT o_group_starts_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.failures(p_now bigint, p_queue text, p_filter json, p_limit bigint) RETURNS TABLE(o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint, o_last_error text, o_minutes bigint[]) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.finish_load(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.forget_scan_cursor() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.get_job(p_queue text, p_id bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.heartbeat(p_now bigint, p_queue text, p_leases json, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.limit_idle_time(p_milliseconds bigint) RETURNS text LANGUAGE plpgsql AS '';
@@ -712,7 +852,9 @@ CREATE FUNCTION rota.pause(p_now bigint, p_queue text, p_group text, p_reason te
 CREATE FUNCTION rota.peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.peek_ids(p_now bigint, p_queue text, p_n bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.poll(p_now bigint, p_queues json) RETURNS TABLE(o_queue text, o_now bigint, o_due_at bigint, o_has_running_limit boolean) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.probe_write() RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS '';
+CREATE FUNCTION rota.prune(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.prune_notifications() RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.purge(p_now bigint, p_queue text, p_ids bigint[], p_state text) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
@@ -1038,7 +1180,7 @@ INSERT INTO rota.jobs VALUES (98, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (99, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000099, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",0]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 2, 1, '28c137bd0fc7b203', '2027-01-05 06:43:30.228519+00', false, '2027-01-05 06:43:29.911415+00', 16386);
+INSERT INTO rota.meta VALUES (true, 3, 1, 'f3c079018431363f', '2027-01-05 09:22:43.452431+00', false, '2027-01-05 09:22:43.213326+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 81 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
@@ -1139,23 +1281,23 @@ INSERT INTO rota.scan_ranges VALUES ('926', 1, 0, 'parts', 'running', 1800000333
 INSERT INTO rota.scan_ranges VALUES ('926', 1, 0, 'parts', 'running', 180000033300000100000000000000000124, 180000033300000100000000000000000124);
 INSERT INTO rota.scan_ranges VALUES ('930', 1, 0, 'mails', 'ready', 180000003300000000000000000000000133, 180000003300000000000000000000000133);
 INSERT INTO rota.scan_ranges VALUES ('934', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000136, 180000003300000000000000000000000136);
-INSERT INTO rota.scan_ranges VALUES ('936', 1, 0, 'invoices', 'running', 180000033300000100000000000000000136, 180000033300000100000000000000000136);
 INSERT INTO rota.scan_ranges VALUES ('937', 1, 0, 'invoices', 'running', 180000033300000100000000000000000136, 180000033300000100000000000000000136);
-INSERT INTO rota.scan_ranges VALUES ('938', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000138, 180000003300000000000000000000000138);
-INSERT INTO rota.scan_ranges VALUES ('940', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000136, 180000003300000000000000000000000136);
+INSERT INTO rota.scan_ranges VALUES ('938', 1, 0, 'invoices', 'running', 180000033300000100000000000000000136, 180000033300000100000000000000000136);
+INSERT INTO rota.scan_ranges VALUES ('939', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000138, 180000003300000000000000000000000138);
+INSERT INTO rota.scan_ranges VALUES ('941', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000136, 180000003300000000000000000000000136);
 INSERT INTO rota.schedules VALUES ('digest', 134, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 133);
 INSERT INTO rota.schedules VALUES ('poll', 131, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
 INSERT INTO rota.schedules VALUES ('report', 135, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
 INSERT INTO rota.task_metrics VALUES ('day', 1799971200000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.task_metrics VALUES ('hour', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.task_metrics VALUES ('minute', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
-INSERT INTO rota.unique_keys VALUES ('celery', '00000000000000000000000000000001', 51, 1800000300000000, 1800000300000000);
-INSERT INTO rota.unique_keys VALUES ('celery', '00000000000000000000000000000002', 52, 1800000300000000, 4102444800000000);
-INSERT INTO rota.unique_keys VALUES ('invoices', 'invoice', 138, 0, 1800000033000000);
-INSERT INTO rota.unique_keys VALUES ('mails', 'once', 78, 0, 1800000033000000);
-INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 67, 1800086431000000, 1800086431000000);
-INSERT INTO rota.unique_keys VALUES ('rota.bindings', '514c5805e701b2230015ebbe276060a3', 49, 0, 4953600000000000);
-INSERT INTO rota.unique_keys VALUES ('rota.bindings', '5c11fe842bfc3df5fff191750fd27e7a', 50, 0, 4953600000000000);
+INSERT INTO rota.unique_keys VALUES ('celery', '00000000000000000000000000000001', 51, 1800000300000000, 1800000300000000, 'shop.charge', NULL);
+INSERT INTO rota.unique_keys VALUES ('celery', '00000000000000000000000000000002', 52, 1800000300000000, 4102444800000000, 'shop.charge', 'delayed');
+INSERT INTO rota.unique_keys VALUES ('invoices', 'invoice', 138, 0, 1800000033000000, NULL, NULL);
+INSERT INTO rota.unique_keys VALUES ('mails', 'once', 78, 0, 1800000033000000, NULL, NULL);
+INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 67, 1800086431000000, 1800086431000000, NULL, NULL);
+INSERT INTO rota.unique_keys VALUES ('rota.bindings', '514c5805e701b2230015ebbe276060a3', 49, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '12ae32cb1ec02d01eda3581b127c1fee');
+INSERT INTO rota.unique_keys VALUES ('rota.bindings', '5c11fe842bfc3df5fff191750fd27e7a', 50, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '207e03147c42bbcfede1f98159ba1335');
 SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);
 SELECT pg_catalog.setval('rota.id_sequence', 138, true);
 SELECT pg_catalog.setval('rota.version_sequence', 43, true);
@@ -1221,6 +1363,8 @@ CREATE INDEX scan_ranges_by_xid ON rota.scan_ranges USING btree (queue, xid);
 CREATE INDEX schedules_due ON rota.schedules USING btree (next_at) WHERE (paused_at IS NULL);
 CREATE INDEX unique_keys_to_sweep ON rota.unique_keys USING btree (queue, sweep_at) WHERE (sweep_at IS NOT NULL);
 CREATE INDEX workflows ON rota.checkpoints USING btree (job_id) WHERE (name < '~'::text);
+CREATE CONSTRAINT TRIGGER forget_cursor AFTER INSERT OR DELETE ON rota.scan_ranges DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION rota.forget_scan_cursor();
+ALTER TABLE rota.scan_ranges ENABLE REPLICA TRIGGER forget_cursor;
 CREATE TRIGGER record_insert AFTER INSERT ON rota.dirty_groups REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();
 ALTER TABLE rota.dirty_groups ENABLE ALWAYS TRIGGER record_insert;
 CREATE TRIGGER record_insert AFTER INSERT ON rota.finished_jobs REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();

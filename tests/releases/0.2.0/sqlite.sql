@@ -313,6 +313,18 @@ INSERT INTO "rota_jobs" VALUES(123,10,'active',1800000333000000,0,NULL,NULL,NULL
 INSERT INTO "rota_jobs" VALUES(133,5,'ready',NULL,0,1800000033000000,133,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,NULL,NULL,'{"rota-fire-time":"2027-01-15T08:00:33Z"}',NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(136,11,'ready',NULL,0,1800000033000000,136,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,NULL,0,NULL,NULL,'no such customer','[{"attempt": 1, "at": 1800000033000000, "worker_id": "worker", "duration": 0, "error": "no such customer"}]');
 INSERT INTO "rota_jobs" VALUES(138,11,'ready',NULL,0,1800000033000000,138,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,'invoice',0,NULL,NULL,NULL,NULL);
+CREATE TABLE rota_key_holders (
+    queue_id INTEGER NOT NULL,
+    unique_key TEXT NOT NULL,
+    holder_id INTEGER NOT NULL,
+    holder_name TEXT,
+    holder_group TEXT,
+    PRIMARY KEY (queue_id, unique_key)
+) WITHOUT ROWID;
+INSERT INTO "rota_key_holders" VALUES(3,'514c5805e701b2230015ebbe276060a3',49,'bf3d6408e81c5a311f670c9cad946802','12ae32cb1ec02d01eda3581b127c1fee');
+INSERT INTO "rota_key_holders" VALUES(3,'5c11fe842bfc3df5fff191750fd27e7a',50,'bf3d6408e81c5a311f670c9cad946802','207e03147c42bbcfede1f98159ba1335');
+INSERT INTO "rota_key_holders" VALUES(4,'00000000000000000000000000000001',51,'shop.charge',NULL);
+INSERT INTO "rota_key_holders" VALUES(4,'00000000000000000000000000000002',52,'shop.charge','delayed');
 CREATE TABLE rota_limit_slots (
     limit_id INTEGER NOT NULL,
     job_id INTEGER NOT NULL,
@@ -335,7 +347,7 @@ CREATE TABLE rota_meta (
     last_id INTEGER NOT NULL,  -- one sequence for job IDs, batch IDs and lease tokens
     is_incomplete INTEGER NOT NULL  -- a dump is being loaded
 , migrated_to INTEGER NOT NULL DEFAULT 1);
-INSERT INTO "rota_meta" VALUES(1,138,0,2);
+INSERT INTO "rota_meta" VALUES(1,138,0,3);
 CREATE TABLE rota_notifications (
     id INTEGER PRIMARY KEY AUTOINCREMENT,
     channel TEXT NOT NULL,
@@ -528,5 +540,8 @@ CREATE INDEX rota_batches_finished ON rota_batches (finished_at) WHERE finished_
 CREATE INDEX rota_schedules_due ON rota_schedules (next_at) WHERE paused_at IS NULL;
 CREATE INDEX rota_workers_seen ON rota_workers (seen_at);
 CREATE INDEX rota_notifications_channel ON rota_notifications (channel);
+CREATE TRIGGER rota_delete_key_holder AFTER DELETE ON rota_unique_keys BEGIN
+    DELETE FROM rota_key_holders WHERE queue_id = old.queue_id AND unique_key = old.unique_key;
+END;
 DELETE FROM "sqlite_sequence";
 COMMIT;
