@@ -26,7 +26,7 @@ def store(url: str, clock: ManualClock) -> Iterator[rota.Store]:
 
 
 def count_state(store: rota.Store, engine: str, url: str, file: Path) -> int:
-    """Count the stored keys, rates and pauses, which no query reports once they have lapsed."""
+    """Count the stored keys, rates and pauses, which no query reports once they have expired."""
     if engine == "memory":
         return len(store.session.engine._database.state.queues["mail"].unique_keys)
     if engine == "valkey":
@@ -41,7 +41,7 @@ def count_state(store: rota.Store, engine: str, url: str, file: Path) -> int:
         return sum(connection.execute(f"SELECT count(*) FROM {table}").fetchone()[0] for table in tables)
 
 
-def test_claims_free_lapsed_state(
+def test_claims_free_expired_state(
     store: rota.Store, engine: str, url: str, sqlite_file: Path, clock: ManualClock
 ) -> None:
     """Contract: C5."""

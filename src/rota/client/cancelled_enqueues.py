@@ -36,7 +36,7 @@ class WithdrawableCall(Generic[T]):
     def __call__(self, *arguments: Any) -> T:
         try:
             if not self._once.acquire(blocking=False):
-                raise RuntimeError("the call was withdrawn")  # Its caller is gone, so nobody sees this.
+                raise RuntimeError("the call was withdrawn")  # Its caller is gone, so this error is dropped.
             return self._operation(*arguments)
         finally:
             self.is_done = True

@@ -66,7 +66,7 @@ async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Clai
 
 
 async def _prune(context: QueueContext, now: int) -> None:
-    """Free some lapsed keys, rates and pauses, which would pile up in a queue that no worker sweeps."""
+    """Free some expired keys, rates and pauses, which would pile up in a queue that no worker sweeps."""
     session = context.session
     session.prune_due_at[context.name] = now + _PRUNE_INTERVAL
     with suppress(RotaError):  # The claim reports whatever also affects it.

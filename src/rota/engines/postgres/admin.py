@@ -52,7 +52,7 @@ def sweep(queue: Handle) -> Steps[int]:
 
 
 def prune(queue: Handle) -> Steps[bool]:
-    """Delete one chunk of lapsed keys, groups and pauses, and return whether there may be more."""
+    """Delete one chunk of expired keys, groups and pauses, and return whether there may be more."""
     ((has_more,),) = yield PRUNE, (queue.now(), queue.name)
     return bool(has_more)
 

@@ -157,7 +157,7 @@ function api.sweep(queue)
     return {count, #due == CHUNK_SIZE}
 end
 
--- Deletes a chunk of lapsed keys and rates, and returns whether there may be more. Pauses end by their own timers.
+-- Deletes a chunk of expired keys and rates, and returns whether there may be more. Pauses end by their own timers.
 --
 -- Finished jobs are in the same index, and stay at its front until someone sweeps. "prune_offset" counts those that the
 -- current pass has stepped over. If a sweep makes it too large, the next pass finds what this one has missed.
