@@ -9,6 +9,7 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, build_opener
 
+import pydantic
 import pytest
 
 import rota
@@ -148,7 +149,7 @@ def status(app: rota.App, path: str) -> int:
             return error.code
 
 
-@pytest.mark.parametrize("cause", ["codec", "generator", "result's finalizer", "variable's finalizer"])
+@pytest.mark.parametrize("cause", ["codec", "serializer", "result's finalizer", "variable's finalizer"])
 def test_hanging_code_holds_up_no_other_queue_and_fails_the_probes(
     running: Any, proceed: threading.Event, monkeypatch: pytest.MonkeyPatch, url: str, cause: str
 ) -> None:
@@ -166,14 +167,23 @@ def test_hanging_code_holds_up_no_other_queue_and_fails_the_probes(
         def __del__(self) -> None:
             hang()
 
+    class Rows(pydantic.BaseModel):
+        count: int
+
+        @pydantic.field_serializer("count")
+        def count_slowly(self, count: int) -> int:
+            return hang()
+
     app = rota.App(url, codec=Codec(hang) if cause == "codec" else None)
 
-    @app.task(queue="reports", max_attempts=1, keep_done=0 if "finalizer" in cause else 60)
     def report() -> Any:
         if cause == "variable's finalizer":
             _handle = Handle()
             raise LookupError
-        return "large" if cause == "codec" else {"rows": (hang() for _ in "a")} if cause == "generator" else Handle()
+        return "large" if cause == "codec" else Rows(count=1) if cause == "serializer" else Handle()
+
+    report.__annotations__["return"] = Rows if cause == "serializer" else Any
+    report = app.task(report, queue="reports", max_attempts=1, keep_done=0 if "finalizer" in cause else 60)
 
     mail = app.task(lambda: None, name="mail", queue="mail")
     running(app, health=0)

@@ -62,7 +62,7 @@ def test_get_explains_a_result_that_is_too_large(store: rota.Store) -> None:
 
     result = report.enqueue()
     app.run(burst=True)
-    with pytest.raises(rota.JobDead, match=r"1,?200,?002.*1,?048,?576"):
+    with pytest.raises(rota.JobDead, match="over 1048576 bytes, but max_payload_bytes is"):
         result.get(wait=0)
 
 
