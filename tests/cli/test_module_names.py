@@ -24,7 +24,7 @@ def write(shell: Shell, name: str, source: str = APP) -> Path:
 @pytest.mark.parametrize(
     ("file", "command", "code"),
     [
-        ("queue.py", "rota worker {}", ExitCode.FAILED),
+        ("queue.py", "rota worker {}", ExitCode.USAGE),
         ("email.py", "ROTA_APP={}:app rota worker", ExitCode.FAILED),
         ("email/__init__.py", "rota worker --app {}", ExitCode.FAILED),
         ("asyncio.py", "rota worker {}", ExitCode.FAILED),
@@ -49,9 +49,9 @@ def test_renaming_the_file_lets_the_worker_run(shell: Shell, file: str, command:
 @pytest.mark.long
 def test_file_beside_the_app(shell: Shell) -> None:
     write(shell, "shop.py")
-    culprit = write(shell, "queue.py", "")
+    culprit = write(shell, "asyncio.py", "")
 
-    assert shell.line("rota worker shop --burst").err.endswith("rename queue.py\n")
+    assert shell.line("rota worker shop --burst").err.endswith("rename asyncio.py\n")
     culprit.rename(culprit.with_stem("helpers"))
 
     assert shell.line("rota worker shop --burst").code == ExitCode.OK

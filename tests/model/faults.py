@@ -379,7 +379,7 @@ class KeyForgetsItsTask(Model):
 
 
 class KeyForgetsItsGroup(Model):
-    """Q15"""
+    """Transport, Q15"""
 
     def is_foreign(self, new: NewJob) -> bool:
         return super().is_foreign(new._replace(group=self.keys[new.unique_key][3]))

@@ -33,8 +33,8 @@ def test_forked_processes_do_not_retry_in_step() -> None:
     code = """if True:
         import os, rota
         queue = rota.open("memory://", clock=lambda: 0).queue("q", backoff=3600)
-        job_id = queue.enqueue(1)
         child = os.fork()
+        job_id = queue.enqueue(1)
         queue.claim_one().retry("down")
         os.write(1, b"%f " % queue.get_job(job_id).run_at)
         if child:
