@@ -14,6 +14,8 @@ from rota.worker.policy import MAX_PREFETCH_BYTES
 MAX_BACKLOG = 1_000
 # A job with a large payload counts as several, so that a backlog needs no more memory than a prefetch buffer.
 BYTES_PER_JOB = MAX_PREFETCH_BYTES // MAX_BACKLOG
+# So does a job that has failed, since its traceback holds the frames of the whole call.
+ERROR_WEIGHT = 3
 
 
 class Announcer:
@@ -66,4 +68,5 @@ def _free_results(executions: Sequence[Execution]) -> None:
 def _weight(executions: Sequence[Execution]) -> int:
     # An in-memory transport delivers objects, which a claim does not copy.
     size = sum([len(each.claim.payload) for each in executions if isinstance(each.claim.payload, str)])
-    return max(len(executions), size // BYTES_PER_JOB)
+    errors = sum([each.decision.exception is not None for each in executions])
+    return max(len(executions) + ERROR_WEIGHT * errors, size // BYTES_PER_JOB)
