@@ -55,6 +55,12 @@ def _check_items(sent: Sequence[Any], received: Sequence[Any], unions: Unions, p
             check_unchanged(before, after, unions, (*path, index))
 
 
+def is_same_flat_dict(sent: Any, received: Any) -> bool:
+    """Return whether both are the same dict of scalars. Most results are, and need no `check_unchanged`."""
+    are_dicts = type(sent) is type(received) is dict
+    return are_dicts and SCALARS.issuperset(map(type, (*sent, *sent.values()))) and sent == received
+
+
 def _check_keys(sent: Iterable[Any], received: Iterable[Any], unions: Unions, path: Path) -> None:
     """Check the keys of a dict or the elements of a set, where the members of two `IntEnum`s count as equal."""
     if keys := [key for key in sent if type(key) not in SCALARS]:
