@@ -235,8 +235,8 @@ CREATE FUNCTION rota._count_leases(p_now bigint, l rota.limits) RETURNS bigint L
 CREATE FUNCTION rota._count_ready(p_now bigint, p_queue text, p_limit bigint DEFAULT 10000, OUT o_ready bigint, OUT o_oldest_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._count_retrying(p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._current_group_state(p_options rota.queues, p_group_key text) RETURNS rota.groups LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._delete_expired_pauses(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._delete_idle_groups(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._delete_lapsed_pauses(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE TABLE rota.finished_jobs (
     id bigint NOT NULL,
     run_at bigint NOT NULL,
@@ -853,6 +853,7 @@ CREATE FUNCTION rota.peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF 
 CREATE FUNCTION rota.peek_ids(p_now bigint, p_queue text, p_n bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.poll(p_now bigint, p_queues json) RETURNS TABLE(o_queue text, o_now bigint, o_due_at bigint, o_has_running_limit boolean) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.probe_write() RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.protect_and_enqueue_jobs(p_now bigint, p_queue text, p_jobs json, p_payloads bytea, p_in_transaction boolean) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.prune(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.prune_notifications() RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS '';
@@ -1180,7 +1181,7 @@ INSERT INTO rota.jobs VALUES (98, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (99, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000099, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",0]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 3, 1, 'f3c079018431363f', '2027-01-05 09:22:43.452431+00', false, '2027-01-05 09:22:43.213326+00', 16386);
+INSERT INTO rota.meta VALUES (true, 3, 1, '902035acde1315d7', '2027-01-05 10:02:26.865122+00', false, '2027-01-05 10:02:26.710011+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 81 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
