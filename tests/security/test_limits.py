@@ -106,7 +106,7 @@ BULK_CALLS: dict[str, Callable[[rota.Store], tuple[Callable[[Any], object], obje
 def test_items_of_one_call(store: rota.Store, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     call, item = BULK_CALLS[name](store)
     too_many = [item] * 1_000_001
-    with at_most(MIB), pytest.raises(ValueError, match="at most 1,000,000"):
+    with at_most(5 * MIB), pytest.raises(ValueError, match="at most 1,000,000"):
         call(too_many)
 
     monkeypatch.setattr(validation, "MAX_ITEMS", 100)
@@ -187,9 +187,10 @@ def test_threads_of_parallel(store: rota.Store, steps: int, limit: int, state: s
 
 
 @pytest.mark.parametrize("option", ["group", "headers", "priority", "delay", "unique_key"])
-@pytest.mark.parametrize("value", [[0] * 100_000, b"x" * 100_000, "\0" * 100_000], ids=["list", "bytes", "str"])
-def test_errors_quote_only_the_start_of_a_value(store: rota.Store, option: str, value: object) -> None:
-    with at_most(100_000), pytest.raises((TypeError, ValueError)) as caught:
+@pytest.mark.parametrize("item", [[0], b"x", "\0"], ids=["list", "bytes", "str"])
+def test_errors_quote_only_the_start_of_a_value(store: rota.Store, option: str, item: Any) -> None:
+    value = item * 6 * MIB
+    with at_most(5 * MIB), pytest.raises((TypeError, ValueError)) as caught:
         store.queue("q").enqueue(1, **{option: value})
     assert len(str(caught.value)) < 300
 

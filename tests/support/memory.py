@@ -11,7 +11,10 @@ MIB = 1024 * 1024
 
 @contextmanager
 def at_most(size: int) -> Iterator[None]:
-    """Fail if the Python objects that the block creates ever take `size` bytes."""
+    """Fail if the Python objects that the block creates ever take `size` bytes.
+
+    Other threads count too, as do the interpreter's own tables when they grow, so leave a few megabytes to spare.
+    """
     tracemalloc.start()
     try:
         yield
