@@ -48,7 +48,7 @@ def install(app: App, flask_app: Flask) -> None:
 
 
 def find_context() -> Participant | None:
-    """Return the participant for the active application context, whoever has pushed it."""
+    """Return the participant for the active application context, whichever code pushed it."""
     return _JobContext() if has_app_context() else None
 
 

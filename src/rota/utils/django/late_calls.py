@@ -1,7 +1,7 @@
 """Runs the `sync_to_async` calls of asyncio tasks that outlive the job that started them.
 
 asgiref would start another thread for the job, and nothing would close that thread's connections. With a pool, each
-such job would take one for good.
+such job would keep one forever.
 """
 
 from __future__ import annotations
