@@ -14,7 +14,7 @@ import pytest
 import rota
 from rota.tasks.workflows.progress import Progress
 from rota.worker import policy, watchdog
-from rota.worker.consumer import Consumer
+from rota.worker.settler import Settler
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import (
     MEMORY,
@@ -126,9 +126,9 @@ def test_task_that_returns_early_after_its_timeout_cannot_commit(
     store: rota.Store, monkeypatch: pytest.MonkeyPatch, commit: str
 ) -> None:
     """Contract: K4."""
-    app, returned, settle = rota.App(store), threading.Event(), Consumer.settle
+    app, returned, settle = rota.App(store), threading.Event(), Settler.settle
     # The lease stays valid until the task has returned, as it does if the task holds SQLite's write lock.
-    monkeypatch.setattr(Consumer, "settle", lambda *args, **kwargs: returned.wait(FOREVER) and settle(*args, **kwargs))
+    monkeypatch.setattr(Settler, "settle", lambda *args, **kwargs: returned.wait(FOREVER) and settle(*args, **kwargs))
 
     @app.task(timeout=0.05, max_attempts=1)
     def reindex() -> None:
