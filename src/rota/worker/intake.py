@@ -1,0 +1,56 @@
+"""Decides how many jobs the worker takes from one queue."""
+
+from __future__ import annotations
+
+from rota.model.rows import Claim
+from rota.worker import policy
+from rota.worker.completer import Completer
+from rota.worker.dispatcher import Dispatcher
+
+
+class Intake:
+    """Sizes one queue's claims by its free slots, its prefetch window and its unsettled jobs."""
+
+    def __init__(self, dispatcher: Dispatcher, completer: Completer) -> None:
+        self._dispatcher = dispatcher
+        self._completer = completer
+        self._at_last_attempts = False
+        """Whether the latest claim included an ordinary last attempt, as with `max_attempts=1`."""
+        self._needs_slot = False
+        """Whether prefetching came up short, perhaps at a last attempt."""
+
+    def capacity(self) -> tuple[int, int]:
+        """Return the number of free slots, and how many more jobs to prefetch."""
+        dispatcher, ledger = self._dispatcher, self._dispatcher.ledger
+        with ledger.lock:
+            slots, buffered, finished = dispatcher.free_slots, ledger.count("buffered"), ledger.count("finished")
+        # Backpressure: stop claiming while too many finished jobs wait for their outcome to be stored. If the store
+        # stays down, their leases expire and they all run again.
+        headroom = 0 if self._completer.failing_since else 2 * dispatcher.prefetch.ceiling
+        if dispatcher.yields_until or finished > dispatcher.concurrency + headroom:
+            return 0, 0
+        # A few outcomes that the store has no room for may just be too large. More of them mean that it is full.
+        if self._completer.refused_jobs.get(dispatcher.consumer.name, 0) > dispatcher.concurrency:
+            return 0, 0
+        if self._at_last_attempts:
+            # If the worker crashed, a last attempt that has finished but is not settled yet would be dead-lettered too.
+            # Count such jobs against the slots, so that a crash dead-letters at most `concurrency` jobs.
+            slots = max(slots - finished, 0)
+        if not slots and self._needs_slot:
+            return 0, 0
+        prefetch = dispatcher.prefetch.wanted(buffered)
+        if slots > (room := dispatcher.loop.offer_room()):
+            # The event loop starts jobs one at a time. If we filled thousands of free slots at once, most of the jobs
+            # would wait so long that the watchdog released them, and we would only claim them again.
+            return (room, min(prefetch, dispatcher.prefetch.serial_window)) if room else (0, 0)
+        return slots, prefetch
+
+    def record(self, wanted: int, claims: list[Claim], unusual: list[Claim]) -> None:
+        """Learn from a claim for `wanted` jobs. `unusual` has those that are redelivered or on their last attempt."""
+        self._needs_slot = len(claims) < wanted
+        if not claims:
+            return
+        if any(claim.has_lost_lease and claim.attempts > 1 for claim in unusual):
+            self._dispatcher.prefetch.reset()  # Another crash may follow, and should cost few jobs an attempt.
+        self._at_last_attempts = any(policy.is_last_attempt(claim) and not claim.is_suspect for claim in unusual)
+        self._dispatcher.prefetch.record_claims(claims)

@@ -1,0 +1,156 @@
+"""Turns the decisions of finished jobs into settlements, and records what the store did with them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import cast
+
+from rota.client.claims import (
+    lease_deadline,
+    unsaved_progress,
+)
+from rota.engines.base.pipeline import gather, raise_first
+from rota.engines.protocol import Calls
+from rota.errors import RotaError
+from rota.model import rules
+from rota.model.checkpoints import CANCEL
+from rota.model.output import HEAD, Head, Output
+from rota.model.rows import Outcome, Settlement
+from rota.utils import tracebacks, units
+from rota.utils.notifier import Address, queue_address
+from rota.worker.consumer import Consumer
+from rota.worker.decisions import apply_retry_policy
+from rota.worker.execution import Execution
+from rota.worker.policy import shows_outcome
+from rota.worker.results import encode_result
+
+
+class Settler:
+    """Settles the jobs of one queue."""
+
+    def __init__(self, consumer: Consumer) -> None:
+        self._consumer = consumer
+        self._engine = consumer.engine
+        self._session = consumer.session
+
+    def settle(
+        self, executions: Sequence[Execution], *, maybe_stored: bool = False, skip_locked: bool = False
+    ) -> Calls[list[Execution]]:
+        """Store the decisions of finished jobs in one call. Return the jobs that were skipped.
+
+        Args:
+            executions: The finished jobs.
+            maybe_stored: An earlier call raised `OutcomeUnknown`, so a lease may be missing because it succeeded.
+            skip_locked: Do not wait for jobs that a transaction has locked.
+        """
+        leased = [
+            execution
+            for execution in executions
+            if execution.outcome is None and execution.interruption != "lease_lost" and not execution.job.is_settled
+        ]
+        if with_progress := [execution for execution in leased if unsaved_progress(execution.job)]:
+            yield from self._consumer.renew(with_progress)
+        locked = yield from self._store_logs(leased, skip_locked)
+        if leased := [execution for execution in leased if execution not in locked]:
+            stored = yield self._engine.settle, ([self._settlement(execution) for execution in leased], skip_locked)
+            for execution, is_stored in zip(leased, stored, strict=True):
+                if is_stored is None:
+                    locked.append(execution)
+                elif is_stored:
+                    execution.outcome = execution.decision.outcome
+                elif maybe_stored or execution.job.is_settled is None:
+                    execution.outcome = self._find_outcome(execution, maybe_stored)
+                if execution.outcome == "retry" and execution.is_dead:
+                    self._confirm_dead(execution)
+            self._notify([execution for execution in leased if execution not in locked])
+        settled = [execution for execution in executions if execution not in locked]
+        yield from self._conclude(settled)
+        return locked
+
+    def _conclude(self, executions: Sequence[Execution]) -> Calls[None]:
+        for execution in executions:
+            if execution.job.settled_as and execution.job.is_settled:
+                execution.outcome = execution.job.settled_as
+            elif execution.decision.is_cancelled and execution.outcome is not None:
+                yield self._engine.cancel, (execution.claim.id,)
+                self._notify([execution])
+            elif execution.decision.may_miss_cancel_request:
+                (cancel_request,) = yield self._engine.checkpoint_values, (execution.claim.id, [CANCEL])
+                if cancel_request is not None:
+                    yield self._engine.run_now, (execution.claim.id,)
+                    self._notify([execution])
+        self._consumer.untrack(executions)
+
+    def _store_logs(self, executions: Sequence[Execution], skip_locked: bool) -> Calls[list[Execution]]:
+        """Store the last log lines while the leases are valid, or drop them. Return the jobs that were skipped."""
+        outputs = [output for execution in executions if (output := execution.job.output) and output.has_unsaved]
+        with suppress(Exception):
+            reads = gather([self._resume(output) for output in outputs if not output.is_resumed])
+            raise_first((yield from cast("Calls[list[Exception | None]]", reads)))
+            if rows := [row for output in outputs for row in output.unsaved_rows()]:
+                skipped = yield self._engine.save_output, (rows, skip_locked)
+                return [execution for execution in executions if execution.claim.id in skipped]
+        return []
+
+    def _resume(self, output: Output) -> Calls[None]:
+        (head,) = yield self._engine.checkpoint_values, (output.claim.id, [HEAD])
+        output.resume(Head.decode(head))
+
+    def _find_outcome(self, execution: Execution, maybe_stored: bool) -> Outcome | None:
+        """Return which unconfirmed settlement ended a lease, the handler's or the worker's. `None` if it expired.
+
+        When a reply is lost, the settlement is sent again, and the engine refuses it if the first one got through.
+        Reporting that as a lost lease would skip the hooks and metrics of a job that did finish. The engines keep no
+        record of used tokens, so this reads the job instead: a failure carries its claim's time, and a release raises
+        a counter. An acked job is usually deleted, and then only the deadline says whose ack it was.
+        """
+        job, decided = execution.job, execution.decision.outcome
+        is_in_time = not rules.is_lease_expired(lease_deadline(job), self._session.engine.now())
+        if is_in_time and not maybe_stored:
+            return job.settled_as
+        candidates = [job.settled_as if job.is_settled is None else None, decided if maybe_stored else None]
+        if row := self._engine.get(job.id):
+            return next((outcome for outcome in candidates if shows_outcome(row, execution.claim, outcome)), None)
+        # The job is gone, so someone acked it. After our lease's deadline that may have been another worker. Count it
+        # as ours only if the handler acked the job itself, and then returned without an error.
+        return "ack" if "ack" in candidates and (is_in_time or job.settled_as == decided) else None
+
+    def _confirm_dead(self, execution: Execution) -> None:
+        """A cancel request, or a checkpoint that was still in flight, may have refunded a last attempt."""
+        if execution.job.workflow is not None or execution.handler.executor == "process":
+            with suppress(RotaError):
+                if (row := self._engine.get(execution.claim.id)) and row.state != "dead":
+                    execution.claim = execution.claim._replace(attempts=min(execution.claim.attempts - 1, 1))
+
+    def _settlement(self, execution: Execution) -> Settlement:
+        claim, decision = execution.claim, execution.decision
+        if decision.result is not None and claim.keep_done:
+            return execution.encoded or encode_result(execution)
+        if decision.outcome == "ack":
+            return Settlement(claim, "ack")
+        if decision.wait is not None and decision.wait.key is not None:
+            remaining = max(decision.wait.until - self._session.engine.now(), 0)
+            decision.delay = units.seconds(remaining)
+            return Settlement(claim, "release", remaining, wake_on=decision.wait.key)
+        if execution.interruption == "timeout":  # The handler's own decision was overruled.
+            execution.context.copy().run(apply_retry_policy, decision, claim, execution.handler.options)
+        if decision.outcome == "retry" and decision.delay is None:
+            decision.delay = units.seconds(rules.backoff(claim.backoff, claim.attempts, self._session.rng.random()))
+        delay = None if decision.delay is None else round(decision.delay * units.MICROSECONDS)
+        pause_for = (
+            None if decision.pause_for is None else min(round(decision.pause_for * units.MICROSECONDS), delay or 0)
+        )
+        error = tracebacks.clean_error(decision.error)
+        return Settlement(claim, decision.outcome, delay, error, pause=decision.pause, pause_for=pause_for)
+
+    def _notify(self, executions: Sequence[Execution]) -> None:
+        addresses: list[Address] = [execution.claim.id for execution in executions]
+        if may_unblock_jobs(executions):
+            addresses.append(queue_address(self._consumer.name))
+        self._session.notifier.wake(*addresses)
+
+
+def may_unblock_jobs(executions: Sequence[Execution]) -> bool:
+    """Return whether settling these jobs can make a job claimable, concurrency limits aside."""
+    return True in [execution.outcome != "ack" or execution.claim.group is not None for execution in executions]
