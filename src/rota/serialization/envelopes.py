@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import suppress
 from typing import Any, NamedTuple
 
 _MEMBERS = {"body", "content-type", "content-encoding", "headers", "properties"}
+# Searching a large payload costs as much as parsing it, so its first member is looked at before that.
+_starts_like_envelope = re.compile(rf'\s*\{{\s*"(?:{"|".join(sorted(_MEMBERS))})"').match
 
 
 class CeleryMessage(NamedTuple):
@@ -41,7 +44,7 @@ def read_message(payload: object) -> CeleryMessage | None:
 
 def is_celery_message(stored: object) -> bool:
     """Return whether a payload that has not been decoded yet is meant for `celery worker`."""
-    if isinstance(stored, str) and '"content-encoding"' in stored:
+    if isinstance(stored, str) and _starts_like_envelope(stored) and '"content-encoding"' in stored:
         with suppress(ValueError, RecursionError):
             return read_message(json.loads(stored)) is not None
     return False
