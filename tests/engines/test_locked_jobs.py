@@ -153,7 +153,8 @@ def test_a_workers_renewals_and_settlements_skip_a_locked_job(
         outside(queue.context.engine.save_output, [OutputRow(locked.claim, "~log", "1")], skip_locked=True)
         assert [job.claim_expires_at for job in queue.jobs()] == [1015, 1010, 1015]
         settlements = [Settlement(job.claim, outcome) for job in jobs]
-        assert outside(queue.context.engine.settle, settlements, skip_locked=True) == [True, None, True]
+        state = {"ack": "done", "fail": "dead"}.get(outcome, "pending")
+        assert outside(queue.context.engine.settle, settlements, skip_locked=True) == [state, None, state]
         tx.rollback()
 
     assert queue.jobs("processing") == [before]

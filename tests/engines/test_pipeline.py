@@ -46,7 +46,7 @@ def test_each_operation_gets_its_own_result(url: str) -> None:
         error, *results = engine.pipeline([fail(), *acks])
 
         assert isinstance(error, KeyError)
-        assert results == [[name != NAMES[3]] for name in NAMES]
+        assert results == [[name != NAMES[3] and "done"] for name in NAMES]
 
 
 @SERVERS
@@ -63,7 +63,7 @@ def test_refused_call_leaves_the_others_alone(url: str, engine: str) -> None:
             results = store.session.engine.pipeline(acks)
 
         assert isinstance(results.pop(5), rota.EngineBusy)
-        assert results == [[True]] * 11
+        assert results == [["done"]] * 11
         assert not any(store.queue(name).stats().processing for name in NAMES)
 
 

@@ -16,6 +16,7 @@ from rota.model.rows import (
     NewJob,
     Position,
     RedriveRow,
+    Settled,
     Settlement,
 )
 
@@ -138,7 +139,7 @@ class ResumedGroupGoesToTheBack(Model):
 class PauseGoesWithLastJob(Model):
     """L8"""
 
-    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
+    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[Settled]:
         valid = super().settle(settlements, strict=strict)
         self.pauses = {group: value for group, value in self.pauses.items() if self.live(group)}
         return valid
@@ -402,7 +403,7 @@ class SleepIgnoresItsSignal(Model):
 class PauseLastsAsLongAsTheDelay(Model):
     """L7"""
 
-    def settle_one(self, settlement: Settlement) -> bool:
+    def settle_one(self, settlement: Settlement) -> Settled:
         return super().settle_one(settlement._replace(pause_for=None))
 
 

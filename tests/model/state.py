@@ -44,6 +44,7 @@ class Job:
     attempts: int = 0
     releases: int = 0
     has_lost_lease: bool = False
+    is_redelivered: bool = False
     worker_id: str | None = None
     claimed_at: int | None = None
     claim_expires_at: int | None = None

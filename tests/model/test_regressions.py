@@ -90,7 +90,7 @@ def test_only_the_newest_lease_is_valid_in_a_bulk_settle(queue: Checker) -> None
     queue.claim("worker")
 
     old, new = {"outcome": "ack", "job": 1, "claim": -2}, {"outcome": "ack", "job": 1}
-    assert queue.settle(old, new) == [False, True]
+    assert queue.settle(old, new) == [False, "done"]
 
 
 def test_configured_limit_overrides_existing_handles(engine: Engine, clock: Clock) -> None:

@@ -96,7 +96,7 @@ def test_ack_with_a_lost_reply_counts_as_stored(store: rota.Store, running: Any)
 
     def commit_without_answer(args: tuple[Any, ...]) -> BaseException:
         faults.fails.clear()
-        assert engine.settle(*args) == [True]
+        assert engine.settle(*args) == ["done"]
         return rota.OutcomeUnknown("the connection broke during the commit")
 
     faults.fails["settle"] = commit_without_answer

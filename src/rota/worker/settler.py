@@ -12,9 +12,7 @@ from rota.client.claims import (
 )
 from rota.engines.base.pipeline import gather, raise_first
 from rota.engines.protocol import Calls
-from rota.errors import RotaError
 from rota.model import rules
-from rota.model.checkpoints import CANCEL
 from rota.model.output import HEAD, Head, Output
 from rota.model.rows import Outcome, Settlement
 from rota.utils import tracebacks, units
@@ -54,33 +52,20 @@ class Settler:
         locked = yield from self._store_logs(leased, skip_locked)
         if leased := [execution for execution in leased if execution not in locked]:
             stored = yield self._engine.settle, ([self._settlement(execution) for execution in leased], skip_locked)
-            for execution, is_stored in zip(leased, stored, strict=True):
-                if is_stored is None:
+            for execution, state in zip(leased, stored, strict=True):
+                if state:
+                    execution.outcome, execution.stored_state = execution.decision.outcome, state
+                elif state is None:
                     locked.append(execution)
-                elif is_stored:
-                    execution.outcome = execution.decision.outcome
                 elif maybe_stored or execution.job.is_settled is None:
                     execution.outcome = self._find_outcome(execution, maybe_stored)
-                if execution.outcome == "retry" and execution.is_dead:
-                    self._confirm_dead(execution)
             self._notify([execution for execution in leased if execution not in locked])
         settled = [execution for execution in executions if execution not in locked]
-        yield from self._conclude(settled)
-        return locked
-
-    def _conclude(self, executions: Sequence[Execution]) -> Calls[None]:
-        for execution in executions:
+        for execution in settled:
             if execution.job.settled_as and execution.job.is_settled:
                 execution.outcome = execution.job.settled_as
-            elif execution.decision.is_cancelled and execution.outcome is not None:
-                yield self._engine.cancel, (execution.claim.id,)
-                self._notify([execution])
-            elif execution.decision.may_miss_cancel_request:
-                (cancel_request,) = yield self._engine.checkpoint_values, (execution.claim.id, [CANCEL])
-                if cancel_request is not None:
-                    yield self._engine.run_now, (execution.claim.id,)
-                    self._notify([execution])
-        self._consumer.untrack(executions)
+        self._consumer.untrack(settled)
+        return locked
 
     def _store_logs(self, executions: Sequence[Execution], skip_locked: bool) -> Calls[list[Execution]]:
         """Store the last log lines while the leases are valid, or drop them. Return the jobs that were skipped."""
@@ -111,17 +96,15 @@ class Settler:
             return job.settled_as
         candidates = [job.settled_as if job.is_settled is None else None, decided if maybe_stored else None]
         if row := self._engine.get(job.id):
-            return next((outcome for outcome in candidates if shows_outcome(row, execution.claim, outcome)), None)
+            outcome = next((outcome for outcome in candidates if shows_outcome(row, execution.claim, outcome)), None)
+            if outcome == "retry" and row.state != "dead":  # Even a last attempt may have been refunded.
+                execution.stored_state = "pending"
+            return outcome
+        if execution.decision.is_cancelled and maybe_stored and is_in_time:
+            return decided
         # The job is gone, so someone acked it. After our lease's deadline that may have been another worker. Count it
         # as ours only if the handler acked the job itself, and then returned without an error.
         return "ack" if "ack" in candidates and (is_in_time or job.settled_as == decided) else None
-
-    def _confirm_dead(self, execution: Execution) -> None:
-        """A cancel request, or a checkpoint that was still in flight, may have refunded a last attempt."""
-        if execution.job.workflow is not None or execution.handler.executor == "process":
-            with suppress(RotaError):
-                if (row := self._engine.get(execution.claim.id)) and row.state != "dead":
-                    execution.claim = execution.claim._replace(attempts=min(execution.claim.attempts - 1, 1))
 
     def _settlement(self, execution: Execution) -> Settlement:
         claim, decision = execution.claim, execution.decision
@@ -129,6 +112,8 @@ class Settler:
             return execution.encoded or encode_result(execution)
         if decision.outcome == "ack":
             return Settlement(claim, "ack")
+        if decision.is_cancelled:
+            return Settlement(claim, "release", is_cancelled=True)
         if decision.wait is not None and decision.wait.key is not None:
             remaining = max(decision.wait.until - self._session.engine.now(), 0)
             decision.delay = units.seconds(remaining)
@@ -142,7 +127,15 @@ class Settler:
             None if decision.pause_for is None else min(round(decision.pause_for * units.MICROSECONDS), delay or 0)
         )
         error = tracebacks.clean_error(decision.error)
-        return Settlement(claim, decision.outcome, delay, error, pause=decision.pause, pause_for=pause_for)
+        return Settlement(
+            claim,
+            decision.outcome,
+            delay,
+            error,
+            pause=decision.pause,
+            pause_for=pause_for,
+            wake_on_cancel=decision.wake_on_cancel,
+        )
 
     def _notify(self, executions: Sequence[Execution]) -> None:
         addresses: list[Address] = [execution.claim.id for execution in executions]

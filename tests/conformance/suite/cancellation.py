@@ -35,7 +35,7 @@ def prepare(queue: Any, clock: ManualClock, state: str, has_started: bool) -> tu
 
 
 def wait(job: Any) -> None:
-    assert job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on="signal:go")]) == [True]
+    assert job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on="signal:go")]) == ["pending"]
 
 
 @pytest.mark.parametrize("route", ["request", "request to a child", "parent"])
@@ -213,3 +213,27 @@ def test_a_signalled_job_that_is_not_yet_due_becomes_a_dead_letter(
     assert (record.state, record.last_error) == (("dead", CANCELLED_EARLY) if is_early else ("pending", None))
     assert engine.checkpoint_values(job_id, ["cancel", "signal:paid"]) == ["", "1"]
     assert queue.claim_one().id == (next_id if is_early else job_id)
+
+
+@pytest.mark.parametrize("outcome", ["retry", "release"])
+@pytest.mark.parametrize("is_requested", [False, True])
+@pytest.mark.parametrize("wake_on_cancel", [False, True])
+def test_a_waiting_request_can_end_the_delay_of_a_settlement(
+    queue: Any, clock: ManualClock, outcome: Any, is_requested: bool, wake_on_cancel: bool
+) -> None:
+    """Contract: F16. The request also refunds the only attempt, which the claim does not show."""
+    _, job = prepare(queue, clock, "running", has_started=True)
+    engine = job.context.engine
+    assert not is_requested or engine.request_cancel(job.id)
+    states = engine.settle([Settlement(job.claim, outcome, HOUR, wake_on_cancel=wake_on_cancel)])
+    assert states == ["dead" if outcome == "retry" and not is_requested else "pending"]
+    assert (queue.claim_one() is not None) == (is_requested and wake_on_cancel)
+
+
+@pytest.mark.parametrize("state", ["running", "lease expired"])
+def test_only_a_valid_lease_ends_a_job_as_cancelled(queue: Any, clock: ManualClock, state: str) -> None:
+    """Contract: F16."""
+    _, job = prepare(queue, clock, state, has_started=True)
+    engine, is_valid = job.context.engine, state == "running"
+    assert engine.settle([Settlement(job.claim, "release", is_cancelled=True)]) == [is_valid and "cancelled"]
+    assert (engine.get(job.id) is None) == is_valid

@@ -154,5 +154,5 @@ def test_transaction_sees_its_own_wait(sync_store: rota.Store, clock: ManualCloc
 
     with sync_store.transaction() as tx:
         engine = sync_store.session.scope(tx, False).bind(job.queue.context.engine)
-        assert engine.settle([Settlement(job.lease.claim, "release", wake_on="signal:go")]) == [True]
+        assert engine.settle([Settlement(job.lease.claim, "release", wake_on="signal:go")]) == ["pending"]
         assert job.call("replace", tx) == "refused"

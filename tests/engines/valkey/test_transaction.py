@@ -167,7 +167,7 @@ def test_an_expired_lock_frees_the_job_and_aborts_the_commit(
             return calls[call]()
 
     transaction = store.session.engine.begin()
-    assert transaction.queue(queue.context.engine).settle([Settlement(job.claim, "fail")]) == [True]
+    assert transaction.queue(queue.context.engine).settle([Settlement(job.claim, "fail")]) == ["dead"]
     clock.advance(11 if call == "claim" else 0)
     # This process is not really frozen, so it may happen to renew the lock just before the call.
     assert any(expire_the_lock_and_call() for _ in range(3))

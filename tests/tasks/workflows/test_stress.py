@@ -172,7 +172,7 @@ def test_a_racing_signal_is_never_lost(store: rota.Store, rival: str) -> None:
 
     def wait(job: rota.Job) -> bool:
         name = random.choice(["signal:go", "sleep:a"])
-        return job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on=name)])[0]
+        return job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on=name)]) == ["pending"]
 
     def send(queue: rota.Queue, job_id: int) -> bool:
         with store.transaction() if random.random() < 0.3 else nullcontext() as tx:

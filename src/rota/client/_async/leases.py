@@ -148,7 +148,7 @@ async def settle_many(context: QueueContext, entries: Sequence[tuple[ClaimedJob,
         if settlement.outcome != "ack" or job.group is not None:
             addresses.add(context.address)
     scope.wake(*addresses)
-    return valid.count(True)
+    return len(valid) - valid.count(False)
 
 
 async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Duration | None, tx: Tx) -> set[ClaimedJob]:

@@ -30,7 +30,7 @@ def cancel_children(writes: WriteSet, queue: QueueState, batch_id: int) -> list[
         job for job in members if job.state == "pending" and not (job.id in queue.checkpoints or job.id in queue.locked)
     }
     actions = {job.id: _stage(writes, queue, job, is_child=True) for job in members if job not in waiting}
-    writes.defer(admin.delete, writes.store, queue, list(waiting))
+    writes.defer(settle.delete, writes.store, queue, list(waiting))
     return sorted(job_id for job_id, action in actions.items() if action not in (None, "delete", "dead_letter"))
 
 
@@ -59,7 +59,7 @@ def _stage(
         _stage_key(writes, queue, job, job.unique_key, is_redrive=action == "redrive")
     if action == "delete":
         writes.write_job(queue, job, JobVersion(None, is_finished=True, is_deleted=True))
-        writes.defer(admin.delete, writes.store, queue, [job])
+        writes.defer(settle.delete, writes.store, queue, [job])
     else:
         writes.write_job(queue, job, version if action == "notify" else JobVersion(None))
         writes.write_checkpoint(queue, job.id, CANCEL, NO_VALUE)

@@ -60,7 +60,8 @@ def _lease(queue: QueueState, job: Job, token: int, worker_id: str, visibility: 
     if group := queue.group_of(job):
         group.last_claims[job.priority] = LastClaim(queue.now, token)
         limits.consume_group_rate(queue, group.name)
-    job.has_lost_lease |= job.state == "processing"
+    is_redelivered = job.state == "processing"
+    job.has_lost_lease |= is_redelivered
     job.state = "processing"
     job.attempts += 1
     job.parked_until = None
@@ -86,6 +87,7 @@ def _lease(queue: QueueState, job: Job, token: int, worker_id: str, visibility: 
         backoff=job.options.backoff,
         keep_done=job.options.keep_done,
         has_lost_lease=job.has_lost_lease,
+        is_redelivered=is_redelivered,
     )
     queue.reindex(job)
     return job.claim

@@ -17,19 +17,19 @@ from rota.engines.postgres.parameters import (
     without_nulls,
 )
 from rota.errors import LeaseLost
-from rota.model.rows import Claim, Settlement
+from rota.model.rows import Claim, Settled, Settlement
 from rota.utils import tracebacks
 from rota.utils.validation import utf8_size
 
 ACK = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.ack(%s, %s, {BIGINTS}, {BIGINTS}, %s)")
-SETTLE = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.settle(%s, %s, {JSON}, %s, %s, %s)")
+SETTLE = Statement(f"SELECT o_lost, o_skipped, o_exhausted FROM {{schema}}.settle_jobs(%s, %s, {JSON}, %s, %s, %s)")
 HEARTBEAT = Statement(f"SELECT {{schema}}.heartbeat(%s, %s, {JSON}, %s)")
 
 
 def settle_jobs(
     queue: Handle, settlements: Sequence[Settlement], skip_locked: bool, strict: bool
-) -> Steps[list[bool | None]]:
-    """Apply outcomes and return which claims were valid. If a claim is repeated, only its first outcome counts."""
+) -> Steps[list[Settled]]:
+    """Apply outcomes and return their jobs' states. If a claim is repeated, only its first outcome counts."""
     if not settlements:
         return []
     by_token: dict[int, Settlement] = {}
@@ -38,31 +38,38 @@ def settle_jobs(
     if strict and len(by_token) < len(settlements):
         raise LeaseLost(f"a job of queue {queue.name!r} was settled twice in one call, so nothing was changed")
 
-    lost_tokens, skipped_ids = yield from _send(queue, by_token.values(), skip_locked, strict)
+    lost_tokens, skipped_ids, exhausted_ids = yield from _send(queue, by_token.values(), skip_locked, strict)
     for lost_token in lost_tokens:
         job_id = by_token.pop(lost_token).claim.id
         if strict:
             raise LeaseLost(
                 f"the lease on job {job_id} of queue {queue.name!r} is no longer valid, so nothing was changed"
             )
-    claims = (settlement.claim for settlement in settlements)
-    return [None if claim.id in skipped_ids else by_token.pop(claim.token, None) is not None for claim in claims]
+    return [
+        None
+        if each.claim.id in skipped_ids
+        else by_token.pop(each.claim.token, None) is not None
+        and each.stored_state(is_exhausted=each.claim.id in exhausted_ids)
+        for each in settlements
+    ]
 
 
 def _send(
     queue: Handle, settlements: Collection[Settlement], skip_locked: bool, strict: bool
-) -> Steps[tuple[list[int], list[int]]]:
-    """Run the cheapest suitable statement. Return the tokens of lost leases and the IDs of skipped jobs."""
+) -> Steps[tuple[list[int], list[int], list[int]]]:
+    """Run the cheapest suitable statement. Return lost leases' tokens, and the IDs of skipped and exhausted jobs."""
     only_plain_acks = all(settlement.outcome == "ack" and settlement.result is None for settlement in settlements)
     if only_plain_acks and not strict and not queue.in_transaction:
         ids = to_bigints(settlement.claim.id for settlement in settlements)
         tokens = to_bigints(settlement.claim.token for settlement in settlements)
         ((lost, skipped),) = yield ACK, (queue.now(), queue.name, ids, tokens, skip_locked)
+        exhausted = None
     else:
         encoded = to_json(list(map(_encode, settlements)))
         check_call_size(utf8_size(encoded))
-        ((lost, skipped),) = yield SETTLE, (queue.now(), queue.name, encoded, skip_locked, strict, queue.in_transaction)
-    return lost or [], skipped or []
+        values = queue.now(), queue.name, encoded, skip_locked, strict, queue.in_transaction
+        ((lost, skipped, exhausted),) = yield SETTLE, values
+    return lost or [], skipped or [], exhausted or []
 
 
 def _encode(settlement: Settlement) -> dict[str, Any]:
@@ -76,6 +83,8 @@ def _encode(settlement: Settlement) -> dict[str, Any]:
         "cause": settlement.error and tracebacks.error_cause(settlement.error),
         "result": settlement.result,
         "wake_on": settlement.wake_on,
+        "wake_on_cancel": settlement.wake_on_cancel or None,
+        "is_cancelled": settlement.is_cancelled or None,
     }
     if settlement.pause is not None:
         fields["pause_group"] = WHOLE_QUEUE if settlement.pause == "queue" else claim.group
