@@ -11,7 +11,7 @@
 | `until:KEY`        | The key of the signal that also ends the sleep `KEY`. The engine reads this.     |
 | `deadline:KEY`     | When the signal or sleep `KEY` times out                                         |
 | `children:NAME`    | The `Children` that a gather has enqueued                                        |
-| `settled:NAME:N`   | `NO_VALUE`, signalled by the callback of that gather's batch number `N`          |
+| `settled:NAME:N`   | `NO_VALUE`, signalled when that gather's batch number `N` finishes               |
 | `gather:NAME`      | A `ChildOutcome` for each child                                                  |
 | `failed:KEY`       | The `StepError` or `ChildOutcome`s of `KEY`, once the workflow has acted on them |
 | `caught:N:KEY`     | The `StepError` of `KEY`, if the workflow caught it and then had to be retried   |
@@ -54,6 +54,8 @@ CALL_ACK = "call-ack"
 UNTIL_PREFIX = "until:"
 WAKE_TASK = "rota.wake"
 """The name of the batch callback that wakes a parent."""
+WAKE_HEADER = "rota-wakes"
+"""Has the parent's ID and the checkpoint that such a callback signals, so that an engine can do that in its place."""
 PARENT_HEADER = "rota-parent"
 ORDERED_HEADER = "rota-ordered"
 """Marks the descendants of a job that blocks an ordered group."""

@@ -452,9 +452,9 @@ def test_only_a_wait_between_ordered_groups_is_refused(app: rota.App, jobs: Any,
     assert ["could deadlock" in job.last_error for job in jobs.records() if job.state != "done"] == [True] * is_refused
 
 
-@pytest.mark.parametrize(("engine", "partitions", "wakes"), [("memory", 1, 1), ("valkey", 4, 6)], indirect=["engine"])
-def test_groups_share_a_wake_job_unless_the_queue_is_partitioned(
-    app: rota.App, jobs: Any, child: Any, partitions: int, wakes: int
+@pytest.mark.parametrize(("engine", "partitions", "batches"), [("memory", 1, 1), ("valkey", 4, 6)], indirect=["engine"])
+def test_groups_share_a_batch_unless_the_queue_is_partitioned(
+    app: rota.App, jobs: Any, child: Any, partitions: int, batches: int
 ) -> None:
     """Contract: F8, F13."""
     app.queue("parts", partitions=partitions)
@@ -464,7 +464,8 @@ def test_groups_share_a_wake_job_unless_the_queue_is_partitioned(
     for job in jobs.store.queue("parts").claim_batch("worker", 6):
         job.ack()
 
-    assert [job.name for job in jobs.records("pending")].count("rota.wake") == wakes
+    assert len(jobs.store.batches()) == batches
+    assert [job.name for job in jobs.records("pending")] == ["parent"]
 
 
 @MEMORY

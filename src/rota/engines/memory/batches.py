@@ -12,7 +12,8 @@ from rota.engines.memory.models import Batch, Job
 from rota.engines.memory.state import QueueState, StoreState
 from rota.engines.memory.writes import WriteSet, check_unlocked
 from rota.model import deferred, rules
-from rota.model.rows import BatchRow, NewBatch, NewJob, convert
+from rota.model.checkpoints import NO_VALUE
+from rota.model.rows import BatchRow, CheckpointRow, NewBatch, NewJob, convert
 
 
 class MemoryBatches:
@@ -50,7 +51,7 @@ def insert(store: StoreState, batch: Batch) -> None:
     """Store a batch whose members are already stored."""
     store.batches[batch.id] = batch
     if batch.finished_at is None:
-        _check_completion(store, batch)
+        _check_completion(store, batch, may_signal=False)  # A load must leave the jobs as they were dumped.
     else:
         store.batch_retention.push(batch, batch.finished_at + rules.BATCH_RETENTION)
 
@@ -90,18 +91,28 @@ def _members(store: StoreState, batch: Batch, *, dead: bool) -> set[Job]:
     return store.queue(batch.queue).by_batch.get((batch.id, dead), set())
 
 
-def _check_completion(store: StoreState, batch: Batch) -> None:
+def _check_completion(store: StoreState, batch: Batch, *, may_signal: bool = True) -> None:
     """Enqueue the callback if nothing blocks it any longer."""
     if batch.callback is None or _members(store, batch, dead=False):
         return
     if batch.when == "done" and _members(store, batch, dead=True):
         return
     queue = store.queue(batch.callback_queue, create=True)
-    callback = deferred.callback_job(batch.callback, batch.id, needs_group=queue.options.transport)
-    job = create_job(queue, store.next_id(), callback, store.now)
-    queue.insert(job)
-    batch.callback_id = job.id
+    batch.callback_id = store.next_id()
+    if not (may_signal and _signal_parent(store, queue, batch.callback)):
+        callback = deferred.callback_job(batch.callback, batch.id, needs_group=queue.options.transport)
+        queue.insert(create_job(queue, batch.callback_id, callback, store.now))
     _finish(store, batch)
+
+
+def _signal_parent(store: StoreState, queue: QueueState, callback: NewJob) -> bool:
+    """Do the work of a gather's callback, if its parent is live and not locked. Return whether that was possible."""
+    job_id, name = deferred.parent_to_wake(callback) or (0, "")
+    if job_id not in queue.jobs or queue.jobs[job_id].finished_at is not None or job_id in queue.locked:
+        return False
+    if queue.get_checkpoint(job_id, name) is None:
+        queue.signal(CheckpointRow(job_id, name, queue.now, NO_VALUE))
+    return True
 
 
 def _finish(store: StoreState, batch: Batch) -> None:

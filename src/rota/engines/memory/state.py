@@ -12,12 +12,13 @@ import math
 import sys
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from rota.engines.memory.indexes import Heap, IdSet
 from rota.engines.memory.models import Batch, Category, Group, Job, KeyHolder, LastClaim, Limit, Resource, SortKey
 from rota.model import rows, rules
-from rota.model.checkpoints import NO_VALUE, STARTED
+from rota.model.checkpoints import NO_VALUE, STARTED, wakes_job
 from rota.model.rates import Rate
 
 
@@ -129,6 +130,16 @@ class QueueState:
         self.checkpoints.setdefault(checkpoint.job_id, {})[checkpoint.name] = checkpoint
         if checkpoint.job_id not in self.jobs:
             self.orphans.add(checkpoint.job_id)
+
+    def signal(self, checkpoint: rows.CheckpointRow) -> None:
+        """Insert a checkpoint, and make its job due if that ends the job's wait."""
+        self.put_checkpoint(checkpoint)
+        job, get = self.jobs.get(checkpoint.job_id), partial(self.get_checkpoint, checkpoint.job_id)
+        if job is None or not job.is_delayed(self.now) or job.is_expired(self.now):
+            return
+        if wakes_job(checkpoint.name, get(rules.WAITING_CHECKPOINT), get):
+            job.run_at, job.parked_until = self.now, None
+            self.reindex(job)
 
     def holds_group(self, job: Job) -> bool:
         """Whether a job is a workflow that goes before the lower IDs of its ordered group."""

@@ -2,11 +2,13 @@
 
 from collections.abc import Sequence
 
+from rota.engines.sqlite import checkpoints
 from rota.engines.sqlite.database import MAX_INTEGER, Database, select_list, to_json
 from rota.engines.sqlite.enqueue import enqueue
 from rota.engines.sqlite.options import QueueHandle
-from rota.engines.sqlite.rows import IDS, StoredQueue
+from rota.engines.sqlite.rows import IDS, StoredQueue, get_live_job
 from rota.model import deferred, rules
+from rota.model.checkpoints import NO_VALUE
 from rota.model.rows import BatchRow, JobRow, NewBatch, NewJob
 
 OPEN_MEMBERS = "rota_jobs WHERE batch_id = batch.id"
@@ -39,8 +41,8 @@ def start_batch(db: Database, queue: StoredQueue, jobs: Sequence[NewJob], batch:
     return batch_id
 
 
-def enqueue_callback_if_due(db: Database, batch_id: int) -> None:
-    """Enqueue a batch's callback unless a member still holds it back."""
+def enqueue_callback_if_due(db: Database, batch_id: int, *, may_signal: bool = True) -> None:
+    """Enqueue a batch's callback unless a member still holds it back. A gather's live parent is signalled instead."""
     row = db.first(
         f"""SELECT callback_queue, callback FROM rota_batches AS batch
         WHERE id = :id AND finished_at IS NULL AND NOT EXISTS (SELECT 1 FROM {OPEN_MEMBERS})
@@ -51,12 +53,17 @@ def enqueue_callback_if_due(db: Database, batch_id: int) -> None:
         return
     queue_name, document = row
     queue = QueueHandle(queue_name).open(db)
-    callback = deferred.callback_job(deferred.decode(document), batch_id, needs_group=queue.options.transport)
-    (result,) = enqueue(db, queue, [callback])
+    callback = deferred.decode(document)
+    if may_signal and (parent := deferred.parent_to_wake(callback)) and get_live_job(db, queue, parent[0]):
+        checkpoints.signal(db, queue, *parent, NO_VALUE)
+        callback_id = db.allocate_ids()
+    else:
+        job = deferred.callback_job(callback, batch_id, needs_group=queue.options.transport)
+        callback_id = enqueue(db, queue, [job])[0].id
     db.execute(
         "UPDATE rota_batches SET finished_at = :now, callback = NULL, callback_id = :callback_id WHERE id = :id",
         id=batch_id,
-        callback_id=result.id,
+        callback_id=callback_id,
     )
 
 

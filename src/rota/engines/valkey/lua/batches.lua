@@ -3,7 +3,7 @@
 -- A batch is {id, name?, queue, prefix, when, enqueued_at, total, open, dead, callback_queue, callback_prefix,
 -- callback_id?, finished_at?}. Its callback is stored separately, as a spec that contains its payload.
 
-local BATCH_HEADER = 'rota-batch'
+local BATCH_HEADER, WAKE_HEADER = 'rota-batch', 'rota-wakes'
 
 function batches.get(id)
     return id and db.get_table(db.store_key('batches'), util.to_ref(id))
@@ -25,7 +25,21 @@ local function finish(batch, time)
     db.write('HDEL', db.store_key('batch_callbacks'), util.to_ref(batch.id))
 end
 
-local function enqueue_callback(batch)
+-- Does the work of a gather's callback, if its parent is live and not locked. Returns whether that was possible.
+local function signal_parent(queue, headers)
+    local id, name = (headers[WAKE_HEADER] or ''):match('^(%d+) (.+)$')
+    local parent = id and tonumber(id) < 2 ^ 53 and jobs.find(queue, tonumber(id))
+    if not parent or not jobs.is_live(parent) or parent.is_locked then
+        return false
+    end
+    local request = {id = parent.id, name = name}
+    if checkpoints.find_recipient(queue, request) then
+        checkpoints.signal(queue, request, '')
+    end
+    return true
+end
+
+local function enqueue_callback(batch, is_new)
     local queue, spec = queues.open(batch.callback_prefix), batches.get_callback(batch)
     local headers = cjson.decode(spec.headers or '{}')
     headers[BATCH_HEADER] = util.format_int(batch.id)
@@ -34,7 +48,10 @@ local function enqueue_callback(batch)
         spec.group = util.format_int(batch.id)
     end
     batch.callback_id = queues.allocate_ids(queue, 1)
-    enqueue.insert(queue, spec, batch.callback_id, spec.payload)
+    -- A load must leave the jobs as they were dumped.
+    if is_new or not signal_parent(queue, headers) then
+        enqueue.insert(queue, spec, batch.callback_id, spec.payload)
+    end
     finish(batch, now)
 end
 
@@ -56,9 +73,9 @@ local function cancel_callback(batch)
 end
 
 -- Saves a batch, after enqueueing its callback if that is due.
-local function update(batch)
+local function update(batch, is_new)
     if not batch.finished_at and batch.open == 0 and (batch.dead == 0 or batch.when == 'settled') then
-        enqueue_callback(batch)
+        enqueue_callback(batch, is_new)
     end
     db.set_table(db.store_key('batches'), util.to_ref(batch.id), batch)
 end
@@ -72,7 +89,7 @@ function batches.insert(batch, callback)
         callback.payload = util.attachment(callback.payload)
         db.set_table(db.store_key('batch_callbacks'), util.to_ref(batch.id), callback)
     end
-    update(batch)
+    update(batch, true)
 end
 
 function batches.start(batch, callback, id)

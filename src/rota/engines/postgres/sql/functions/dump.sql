@@ -117,7 +117,9 @@ BEGIN
         IF _retains_dead_members(v_batch) THEN
             UPDATE finished_jobs SET sort_key = NULL WHERE batch = v_batch AND state = 'dead';
         END IF;
-        PERFORM _check_batch(clock(p_now), v_batch, false);
+        -- A load must leave the jobs as they were dumped. So a complete batch is checked as in an application's
+        -- transaction, which enqueues the callback of a gather instead of signalling its parent.
+        PERFORM _check_batch(clock(p_now), v_batch, NOT EXISTS (SELECT FROM jobs WHERE batch = v_batch));
     END LOOP;
 END $$;
 
