@@ -28,7 +28,7 @@ def test_settlement_in_a_limited_queue_triggers_the_next_claim(store: rota.Store
 
 def test_next_due_includes_a_start_allowed_since_the_last_claim(manual_store: rota.Store, clock: ManualClock) -> None:
     """Contract: R2, X7."""
-    queue = manual_store.queue("q", rate="100/s")
+    queue = manual_store.queue("q", rate="100/s burst 1")
     queue.enqueue_many(range(3))
     assert queue.claim_one()
     assert queue.claim_one() is None

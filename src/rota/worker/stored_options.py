@@ -7,9 +7,11 @@ from typing import Any
 
 from rota.client.session import Session
 from rota.engines.protocol import Calls, QueueEngine
+from rota.model import rates
 from rota.model.rows import LimitRow, QueueOptions
 from rota.worker.config import QueueConfig
 from rota.worker.observability.logs import ERROR, WARNING, log
+from rota.worker.pacer import Pacer
 
 
 class StoredOptions:
@@ -21,6 +23,8 @@ class StoredOptions:
         self.is_stored = False
         self.is_ordered = bool(config.fixed_options.get("ordered"))
         """Whether the app declares the queue as ordered, or `read` last found it so, as for a transport."""
+        self.pacer = Pacer()
+        """Follows the stored rates."""
         self._config = config
         self._engine = engine
         self._session = session
@@ -30,7 +34,11 @@ class StoredOptions:
 
     def read(self) -> Calls[QueueOptions]:
         """Return the stored options, and remember `ordered` for a shutdown, when the store may be down."""
+        is_settled = self.is_stored or not self._config.mutable_options
         stored: QueueOptions = yield self._engine.options, ()
+        shared: list[LimitRow] = (yield self._session.engine.limits, ()) if stored.limits else []
+        if is_settled:
+            self.pacer.set_rates([stored.rate, *(limit.rate for limit in shared if limit.name in stored.limits)])
         self.is_ordered = stored.ordered or bool(self._config.fixed_options.get("ordered"))
         return stored
 
@@ -45,10 +53,12 @@ class StoredOptions:
             self._engine.configure(changes)  # A handle's first write also stores its fixed options.
         self.is_stored = True
         for name, value in changes.items():
-            if stored[name] != defaults[name]:
-                log(WARNING, "queue_option_changed", queue=self._config.name, option=name, old=stored[name], new=value)
+            if stored[name] != defaults[name] and not rates.adds_default_burst(name, stored[name], value):
+                old, new = rates.as_written(name, stored[name]), rates.as_written(name, value)
+                log(WARNING, "queue_option_changed", queue=self._config.name, option=name, old=old, new=new)
         if names := self._config.mutable_options.get("limits"):
             self._shared_limits = [limit for limit in self._session.engine.limits() if limit.name in names]
+        self.pacer.set_rates([(stored | changes)["rate"], *(limit.rate for limit in self._shared_limits)])
 
     def _declare_transport(self) -> None:
         """Make the queue a transport if the app has opened one. Plain jobs prevent that, and are served meanwhile."""

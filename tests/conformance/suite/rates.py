@@ -72,6 +72,37 @@ def test_burst_refills_over_time(store: Any, clock: ManualClock) -> None:
     assert len(starts(queue, clock, 60)) == 59
 
 
+@pytest.mark.parametrize(
+    ("rate", "burst"),
+    [("50/s", 1), ("3000/m", 1), ("51/s", 2), ("500/s", 10), ("500/s burst 1", 1), ("1000/s burst 3", 3)],
+)
+def test_default_burst_is_20_ms_of_the_rate(store: Any, clock: ManualClock, rate: str, burst: int) -> None:
+    """Contract: R2."""
+    store.set_limit("api", rate=rate)
+    queues = [
+        store.queue("own", rate=rate),
+        store.queue("shared", limits=["api"]),
+        store.queue("each", rate_per_group=rate),
+    ]
+
+    for queue in queues:
+        queue.enqueue_many(JobSpec(number, group="tenant") for number in range(30))
+        assert len(claimed(queue)) == burst
+    assert store.limits()[0].rate == queues[0].options()["rate"] == queues[2].options()["rate_per_group"] == rate
+
+
+def test_a_stored_burst_of_one_does_not_conflict_with_the_default(store: Any, clock: ManualClock) -> None:
+    """An older release stores `500/s` like this. Contract: R2, L9."""
+    store.queue("jobs", rate="500/s burst 1").enqueue_many(range(30))
+    queue = store.queue("jobs", rate="500/s")
+
+    queue.enqueue("another")
+
+    assert len(claimed(queue)) == 1
+    with pytest.raises(ValueError, match="has rate='500/s burst 1', but this handle has rate='500/s burst 9'"):
+        store.queue("jobs", rate="500/s burst 9").enqueue("refused")
+
+
 def test_late_starts_lose_no_capacity(store: Any, clock: ManualClock) -> None:
     """A start may be late by half the interval, at most 0.1 s. Contract: R2."""
     queue = store.queue("jobs", rate="10/s")

@@ -27,7 +27,7 @@ def configure(store: StoreState, queue: QueueState, changes: dict[str, Any]) -> 
 
     queue.explicit_options, queue.options = explicit, options
     _attach_limits(store, queue)
-    queue.group_rate = None if options.rate_per_group is None else rates.parse(options.rate_per_group)
+    queue.group_rate = None if options.rate_per_group is None else rates.load(options.rate_per_group)
     queue.clamp_rates()
     for group in queue.groups.values():
         queue.update_head(group)

@@ -50,7 +50,7 @@ def read_queue(db: Database, name: str) -> StoredQueue:
 def parse_queue(name: str, queue_id: int, options_json: str) -> StoredQueue:
     """Parse a row of `rota_queues`."""
     options = rules.resolve_options(_without_defaults(json.loads(options_json)))
-    group_rate = None if options.rate_per_group is None else rates.parse(options.rate_per_group)
+    group_rate = None if options.rate_per_group is None else rates.load(options.rate_per_group)
     return StoredQueue(queue_id, name, options, rules.limit_keys(str(queue_id), options), group_rate)
 
 

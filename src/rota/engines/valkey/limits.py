@@ -14,7 +14,7 @@ def encode_rate(text: str | None) -> dict[str, Any] | None:
     """Return a rate for lua/limits.lua."""
     if text is None:
         return None
-    rate = rates.parse(text)
+    rate = rates.load(text)
     return {"interval": rate.interval, "unit": rate.unit, "burst": rate.burst, "text": text}
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from rota.client.context import QueueContext
 from rota.client.session import Session
-from rota.model import rules, schedules
+from rota.model import rates, rules, schedules
 from rota.model.job_spec import JobSpec
 from rota.model.rows import QueueOptions, ScheduleRow
 from rota.serialization.codecs import JSON
@@ -65,7 +65,9 @@ class DriftDetector:
 
 def _value(options: QueueOptions, name: str) -> object:
     """Return an option as `rota configure` spells it."""
-    return (",".join(options.limits) if name == "limits" else getattr(options, name)) or "default"
+    return (
+        ",".join(options.limits) if name == "limits" else rates.as_written(name, getattr(options, name))
+    ) or "default"
 
 
 class ScheduleDriftDetector:
