@@ -76,9 +76,12 @@ def is_default(field: Any, value: Any) -> bool:
 def by_class(value: Any, data: Any, recorded: Mapping[str, Any]) -> dict[Any, dict[str, Any]]:
     """Match recorded defaults with the classes of a value that has been read from `data`."""
     defaults: dict[Any, dict[str, Any]] = {}
+    remaining = len(recorded)
     for path, owner, _ in find_objects(value, data) if recorded else ():
         if found := recorded.get(format_path(path)):
             defaults[type(owner)] = found | defaults.get(type(owner), {})
+            if not (remaining := remaining - 1):  # The paths are those of first instances, so they come early.
+                break
     return defaults
 
 
@@ -92,7 +95,7 @@ def restore(value: Any, data: Any, defaults: Mapping[Any, Mapping[str, Any]], va
     restored: list[tuple[str, str]] = []
     for cls, recorded in defaults.items():
         for name, stored in recorded.items() if issubclass(cls, pydantic.BaseModel) else ():
-            if name not in cls.model_fields or _storable_defaults(cls).get(name, ...) == stored:
+            if _storable_defaults(cls).get(name, ...) == stored or name not in cls.model_fields:
                 continue
             with suppress(Exception):  # The user's validators may raise anything.
                 default, trial = _read(cls, name, stored), copy.deepcopy(data)

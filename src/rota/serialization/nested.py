@@ -52,7 +52,7 @@ def children(value: Any) -> Mapping[Any, Any] | None:
     if isinstance(value, SEQUENCES):
         return dict(enumerate(value))
     if isinstance(value, pydantic.BaseModel):
-        fields = {name: vars(value).get(name) for name in type(value).model_fields}
+        fields = {name: vars(value).get(name) for name in type(value).__pydantic_fields__}
         return fields | (value.__pydantic_extra__ or {}) | (value.__pydantic_private__ or {})
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
@@ -93,7 +93,8 @@ def find_objects(value: Any, data: Any, path: Path = ()) -> Iterator[tuple[Path,
     elif isinstance(data, dict):
         yield path, value, data
     for key, child in members.items():
-        yield from find_objects(child, stored.get(key), (*path, key))
+        if type(child) not in SCALARS:
+            yield from find_objects(child, stored.get(key), (*path, key))
 
 
 def is_table(model: type) -> bool:

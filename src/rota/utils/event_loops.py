@@ -11,10 +11,7 @@ if TYPE_CHECKING:
 
 def running_task() -> asyncio.Task[Any] | None:
     """Return the calling asyncio task, if there is one."""
-    try:
-        task: asyncio.Task[Any] | None = sys.modules["asyncio"].current_task()
-    except (KeyError, RuntimeError):
-        return None
+    task: asyncio.Task[Any] | None = sys.modules["asyncio"].current_task() if is_on_event_loop() else None
     return task
 
 
