@@ -3,29 +3,25 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 
+from rota.admin.status import job_status
 from rota.cli.output import Colored, Row, json_default
 from rota.client.conversions import count_old_failures
-from rota.records import Group, JobRecord, QueueStats
+from rota.records import Group, JobRecord, QueueStats, Step
 from rota.serialization.envelopes import read_message
 from rota.utils import tracebacks
 from rota.utils.formatting import format_relative, format_time, without_internals
 
 WORKER_LOST = "its worker was lost (it crashed, was killed or stalled)"
 
-_STATE_COLORS = {"processing": "cyan", "done": "green", "dead": "red", "retrying": "yellow"}
+_TONE_COLORS = {"info": "cyan", "success": "green", "danger": "red", "warning": "yellow"}
 
 
-def format_state(job: JobRecord, now: float) -> Colored:
-    """Return a job's state, telling scheduled and retrying jobs apart from other pending ones."""
-    state: str = job.state
-    if state == "pending" and job.attempts:
-        state = "retrying"
-    elif state == "pending" and job.run_at > max(now, job.enqueued_at):
-        state = "scheduled"
-    elif state == "done" and read_message(job.payload):
-        return Colored(state, None)  # Its task may have failed.
-    return Colored(state, _STATE_COLORS.get(state))
+def format_state(job: JobRecord, now: float, steps: Sequence[Step] = ()) -> Colored:
+    """Return a job's displayed state."""
+    status = job_status(job, now, read_message(job.payload) is not None, steps)
+    return Colored(status.label.lower(), _TONE_COLORS.get(status.tone))
 
 
 def format_attempts(job: JobRecord) -> str:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from rota.admin.status import Status
 from rota.records import BatchStats
 from rota.web.context import Context, Page
-from rota.web.status import Status
 
 _PAGE_SIZE = 25  # Each row costs a query.
 

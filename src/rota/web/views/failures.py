@@ -8,13 +8,13 @@ from functools import partial
 from starlette.exceptions import HTTPException
 
 from rota import AsyncStore, DeadLetterFilter
+from rota.admin._async.workers import has_worker
+from rota.admin.status import Status, job_status
 from rota.client.options import ALL, given
 from rota.utils.commands import Command
 from rota.web.actions import Link, filter_options, origin
 from rota.web.context import PAGE_SIZE, Context, Page
 from rota.web.error_groups import ErrorReport, load_errors
-from rota.web.health import has_worker
-from rota.web.status import Status, job_status
 
 _DRY_RUN_LIMIT = 500
 _SAMPLE_SIZE = 10
@@ -79,7 +79,7 @@ async def redrive(context: Context) -> Page:
         "next_sample": dry_run.ids[:_SAMPLE_SIZE],
         "outcomes": Counter(Status(status.label, status.tone) for status in statuses),
         "failed_again": [job for job in sample if job and job.attempts and job.state in ("pending", "dead")],
-        "has_worker": await has_worker(context.store, queue.name),
+        "has_worker": await has_worker(queue, await context.store.workers(), context.now),
         "rate": _DEFAULT_RATE,
         "failures": origin(context.text("back")) or Link("/failures"),
         "command": context.command_line(

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from rota.admin._async.workers import has_worker
 from rota.web.context import PAGE_SIZE, Context, Page
-from rota.web.health import has_worker, is_abandoned, load_health
+from rota.web.health import load_health
 from rota.web.series import Series
 
 
@@ -22,8 +23,7 @@ async def queue_detail(context: Context) -> Page:
     values = {
         "queue": name,
         "stats": await store.queue(name).stats(),
-        "has_worker": await has_worker(store, name),
-        "is_abandoned": await is_abandoned(store.queue(name), await store.workers(), context.now),
+        "has_worker": await has_worker(store.queue(name), await store.workers(), context.now),
         "series": Series(await store.metrics(name, minutes=time_range.minutes), time_range, context.now),
         "tasks": await store.metric_totals(name, minutes=time_range.minutes, by_task=True),
         "allowed": await context.allowed("pause", "resume", "configure"),

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import cast, get_args
 
+from rota.admin.status import Status, job_status
 from rota.client._async import workflows
 from rota.client.options import cursor
 from rota.model.rows import WorkflowState
 from rota.records import JobRecord
 from rota.web.context import Context, Page
-from rota.web.status import Status, job_status
 
 _PAGE_SIZE = 25  # Each waiting workflow costs a few queries.
 

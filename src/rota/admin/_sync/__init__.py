@@ -1,0 +1,1 @@
+"""The actions and queries for the CLI, generated from `_async`."""
