@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
+from rota.model.rows import JobRow
 from rota.records import JobRecord, Step
 from rota.utils import tracebacks
 
@@ -20,24 +21,34 @@ class Status(NamedTuple):
     at: float | None = None
 
 
+def state_label(job: JobRecord | JobRow, now: float) -> str:
+    """Return the name of a job's state. `now` has the unit of the job's times."""
+    if job.state == "processing":
+        return "Lease expired" if (job.claim_expires_at or now) < now else "Running"
+    if job.state != "pending":
+        return job.state.capitalize()
+    if job.attempts:
+        return "Retrying"
+    # Not "Ready", because its group or a limit may be blocking it.
+    return "Scheduled" if job.run_at > max(now, job.enqueued_at) else "Pending"
+
+
 def job_status(job: JobRecord, now: float, is_celery: bool = False, steps: Sequence[Step] = ()) -> Status:
     """Summarize a job without further queries. Given its `steps`, tell a waiting workflow from a scheduled job."""
-    if job.state == "done" and is_celery:
-        return Status("Done", "neutral", "Acknowledged by Celery", job.done_at)
-    if job.state == "done":
-        return Status("Done", "success", at=job.done_at)
-    if job.state == "dead":
-        detail = tracebacks.error_line(job.last_error or job.reason or "")
-        return Status("Dead", "danger", f"Worker lost: {job.reason}" if job.worker_lost else detail, job.died_at)
-    if job.state == "processing":
-        if job.claim_expires_at is not None and job.claim_expires_at < now:
-            return Status("Lease expired", "warning", job.worker_id, job.claim_expires_at)
-        return Status("Running", "info", job.worker_id, job.claimed_at)
-    if job.attempts:
-        return Status("Retrying", "warning", tracebacks.error_line(job.last_error or ""), job.run_at)
-    if job.run_at > max(now, job.enqueued_at):
-        if any(step.state == "waiting" or step.until is not None for step in steps):
+    match label := state_label(job, now):
+        case "Done" if is_celery:
+            return Status(label, "neutral", "Acknowledged by Celery", job.done_at)
+        case "Done":
+            return Status(label, "success", at=job.done_at)
+        case "Dead":
+            detail = tracebacks.error_line(job.last_error or job.reason or "")
+            return Status(label, "danger", f"Worker lost: {job.reason}" if job.worker_lost else detail, job.died_at)
+        case "Lease expired":
+            return Status(label, "warning", job.worker_id, job.claim_expires_at)
+        case "Running":
+            return Status(label, "info", job.worker_id, job.claimed_at)
+        case "Retrying":
+            return Status(label, "warning", tracebacks.error_line(job.last_error or ""), job.run_at)
+        case "Scheduled" if any(step.state == "waiting" or step.until is not None for step in steps):
             return Status("Waiting", "info", at=job.run_at)
-        return Status("Scheduled", "neutral", at=job.run_at)
-    # Not "Ready", because its group or a limit may be blocking it.
-    return Status("Pending", "neutral", at=max(job.run_at, job.enqueued_at))
+    return Status(label, "neutral", at=max(job.run_at, job.enqueued_at))

@@ -140,14 +140,20 @@ async def purge_done(context: QueueContext, group: str | None) -> tuple[int, int
         with bulk_step("purge", has_changes=deleted > 0):
             # Newest first, so that the scan ends even if jobs keep finishing.
             rows, cursor = await paging.sample(context, where, rules.CHUNK_SIZE, cursor, newest_first=True)
-            parents = {row.id: checkpoints.parent_of(decode_headers(row.headers)) for row in rows}
-            live = await _live_parents(context.session, filter(None, parents.values()))
-            ids = sorted(job_id for job_id, parent in parents.items() if parent is None or parent.id not in live)
+            needed = await needed_children(context.session, rows)
+            ids = sorted(row.id for row in rows if row.id not in needed)
             deleted += await runtime.call(engine, context.engine.purge, where._replace(ids=ids)) if ids else 0
         kept += len(rows) - len(ids)
         if cursor is None:
             await delete_descendants(context, "purge")
             return deleted, kept
+
+
+async def needed_children(session: Session, rows: Iterable[JobRow]) -> set[int]:
+    """Return the IDs of those jobs whose parent can still run."""
+    parents = {row.id: checkpoints.parent_of(decode_headers(row.headers)) for row in rows}
+    live = await _live_parents(session, filter(None, parents.values()))
+    return {job_id for job_id, parent in parents.items() if parent is not None and parent.id in live}
 
 
 async def _live_parents(session: Session, parents: Iterable[Parent]) -> set[int]:

@@ -49,10 +49,8 @@ def group_retrying(jobs: Iterable[JobRow], where: JobFilter, now: int, *, capped
     cause_of = cache(error_cause)
     by_cause: dict[str, list[tuple[int, int, str]]] = {}
     for job in jobs:
-        failed_at, error = last_failure_time(job), job.last_error or FAILED
-        if failed_at is None:  # An expired lease consumes an attempt without recording a failure.
-            failed_at, error = job.claimed_at or job.run_at, "worker lost"
-        if _matches_failure(where, failed_at, error, cause_of(error)):
+        failed_at, error = latest_failure(job)
+        if matches_failure(where, failed_at, error, cause_of(error)):
             by_cause.setdefault(cause_of(error), []).append((failed_at, job.id, error))
 
     groups = []
@@ -64,7 +62,16 @@ def group_retrying(jobs: Iterable[JobRow], where: JobFilter, now: int, *, capped
     return sorted(groups, key=lambda group: (-group.jobs, group.cause))
 
 
-def _matches_failure(where: JobFilter, failed_at: int, error: str, cause: str) -> bool:
+def latest_failure(job: JobRow) -> tuple[int, str]:
+    """Return the time and the error of a retrying job's latest failure."""
+    failed_at = last_failure_time(job)
+    if failed_at is None:  # An expired lease consumes an attempt without recording a failure.
+        return job.claimed_at or job.run_at, "worker lost"
+    return failed_at, job.last_error or FAILED
+
+
+def matches_failure(where: JobFilter, failed_at: int, error: str, cause: str) -> bool:
+    """Apply a filter for dead letters to the latest failure of a retrying job."""
     return (
         where.reason is None  # Only dead letters have a reason.
         and where.cause in (None, cause)
