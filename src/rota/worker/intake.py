@@ -19,11 +19,12 @@ class Intake:
         self._needs_slot = False
         """Whether prefetching came up short, perhaps at a last attempt."""
 
-    def capacity(self) -> tuple[int, int]:
-        """Return the number of free slots, and how many more jobs to prefetch."""
+    def capacity(self, acked: int = 0) -> tuple[int, int]:
+        """Return the number of free slots, and how many more jobs to prefetch, once `acked` finished jobs are gone."""
         dispatcher, ledger = self._dispatcher, self._dispatcher.ledger
         with ledger.lock:
             slots, buffered, finished = dispatcher.free_slots, ledger.count("buffered"), ledger.count("finished")
+        finished -= acked
         # Backpressure: stop claiming while too many finished jobs wait for their outcome to be stored. If the store
         # stays down, their leases expire and they all run again.
         headroom = 0 if self._completer.failing_since else 2 * dispatcher.prefetch.ceiling

@@ -34,6 +34,11 @@ class Pacer:
         self._empty_at = 0.0
         """When the bucket would have been empty, if no token had been taken since."""
 
+    @property
+    def is_active(self) -> bool:
+        """Whether the queue has a rate for which claims may be held."""
+        return self._bucket is not None
+
     def set_rates(self, stored: Iterable[str | None]) -> None:
         """Follow the slowest of the queue's rates, unless it is too slow or its burst too small for a batch."""
         bucket = None

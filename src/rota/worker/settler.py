@@ -6,15 +6,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import cast
 
-from rota.client.claims import (
-    lease_deadline,
-    unsaved_progress,
-)
+from rota.client.claims import lease_deadline, unsaved_progress
 from rota.engines.base.pipeline import gather, raise_first
 from rota.engines.protocol import Calls
 from rota.model import rules
 from rota.model.output import HEAD, Head, Output
-from rota.model.rows import Outcome, Settlement
+from rota.model.rows import Outcome, Settled, Settlement
 from rota.utils import tracebacks, units
 from rota.utils.notifier import Address, queue_address
 from rota.worker.consumer import Consumer
@@ -50,21 +47,30 @@ class Settler:
         if with_progress := [execution for execution in leased if unsaved_progress(execution.job)]:
             yield from self._consumer.renew(with_progress)
         locked = yield from self._store_logs(leased, skip_locked)
+        states: Sequence[Settled] = ()
         if leased := [execution for execution in leased if execution not in locked]:
-            stored = yield self._engine.settle, ([self._settlement(execution) for execution in leased], skip_locked)
-            for execution, state in zip(leased, stored, strict=True):
-                if state:
-                    execution.outcome, execution.stored_state = execution.decision.outcome, state
-                elif state is None:
-                    locked.append(execution)
-                elif maybe_stored or execution.job.is_settled is None:
-                    execution.outcome = self._find_outcome(execution, maybe_stored)
-            self._notify([execution for execution in leased if execution not in locked])
+            states = yield self._engine.settle, ([self._settlement(execution) for execution in leased], skip_locked)
+        locked += self.record(leased, states, maybe_stored=maybe_stored)
         settled = [execution for execution in executions if execution not in locked]
         for execution in settled:
             if execution.job.settled_as and execution.job.is_settled:
                 execution.outcome = execution.job.settled_as
         self._consumer.untrack(settled)
+        return locked
+
+    def record(
+        self, executions: Sequence[Execution], states: Sequence[Settled], *, maybe_stored: bool = False
+    ) -> list[Execution]:
+        """Note the store's answers, and wake whoever waits for these jobs. Return those that it has skipped."""
+        locked = []
+        for execution, state in zip(executions, states, strict=True):
+            if state:
+                execution.outcome, execution.stored_state = execution.decision.outcome, state
+            elif state is None:
+                locked.append(execution)
+            elif maybe_stored or execution.job.is_settled is None:
+                execution.outcome = self._find_outcome(execution, maybe_stored)
+        self._notify([execution for execution in executions if execution not in locked])
         return locked
 
     def _store_logs(self, executions: Sequence[Execution], skip_locked: bool) -> Calls[list[Execution]]:
@@ -146,4 +152,6 @@ class Settler:
 
 def may_unblock_jobs(executions: Sequence[Execution]) -> bool:
     """Return whether settling these jobs can make a job claimable, concurrency limits aside."""
-    return True in [execution.outcome != "ack" or execution.claim.group is not None for execution in executions]
+    return True in [
+        each.outcome != "ack" or (each.claim.group is not None and not each.is_exchanged) for each in executions
+    ]
