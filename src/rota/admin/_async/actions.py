@@ -1,0 +1,53 @@
+"""The two steps that every action has."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from contextlib import suppress
+from dataclasses import replace
+
+from rota.admin.plans import Advice, Outcome, Plan
+from rota.admin.selection import Scope
+from rota.client._async.store import AsyncStore
+from rota.errors import RotaError
+
+
+class Action(ABC):
+    """A change that an operator asks for.
+
+    Show `plan(store)`. Once the operator has confirmed it, pass `plan(store, shown.scope)` to `perform`. The second
+    plan repeats the checks, and drops the jobs that have changed in the meantime. Without a confirmation, pass the
+    first plan.
+    """
+
+    @abstractmethod
+    async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
+        """Work out what the action will do, to no job outside `confirmed`.
+
+        Raises:
+            Refused: If the action must not go ahead.
+        """
+
+    @abstractmethod
+    async def apply(self, store: AsyncStore, plan: Plan) -> Outcome:
+        """Carry out a plan."""
+
+    async def perform(self, store: AsyncStore, plan: Plan, *, user: str, command: str) -> Outcome:
+        """Carry out a plan, and record any change in the audit log."""
+        try:
+            outcome = await self.apply(store, plan)
+        except (KeyboardInterrupt, RotaError):
+            # Jobs are changed in several transactions, and the earlier ones have committed.
+            for queue in plan.scope.queues:
+                message = f"Interrupted while trying to {plan.summary}. Some jobs may have been changed."
+                with suppress(RotaError):
+                    await store.log_action(user, command, queue=queue, outcome=message)
+            raise
+        if not outcome.is_change:
+            return outcome
+        try:
+            ids = [*outcome.ids, *outcome.descendants]
+            await store.log_action(user, command, queue=outcome.queue, outcome=outcome.message, ids=ids)
+        except RotaError as error:
+            return replace(outcome, advice=[*outcome.advice, Advice(f"could not write to the audit log: {error}")])
+        return outcome
