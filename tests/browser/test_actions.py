@@ -34,15 +34,15 @@ def test_action_buttons(any_page: Page, store: rota.Store) -> None:
     shop = Shop(store)
     for url, label, message in [
         (f"/jobs/{shop.blocked}", "Cancel", "Cancelled job"),
-        (f"/jobs/{shop.scheduled}", "Run now", "Queued job"),
-        (f"/jobs/{shop.dead}", "Retry", "Requeued job"),
+        (f"/jobs/{shop.scheduled}", "Run now", "Made job"),
+        (f"/jobs/{shop.dead}", "Retry", "Requeued 1 dead job"),
         (f"/jobs/{shop.dead + 1}", "Delete", "Deleted job"),
-        ("/failures", "Delete", "Deleted 10 jobs"),
-        ("/jobs?queue=mails&state=dead", "Delete all", "Deleted 1 job"),
-        ("/queues/detail?queue=mails", "Pause queue", "Paused queue mails"),
-        ("/queues/detail?queue=mails", "Resume queue", "Resumed queue mails"),
+        ("/failures", "Delete", "Deleted 10 dead jobs"),
+        ("/jobs?queue=mails&state=dead", "Delete all", "Deleted 1 dead job"),
+        ("/queues/detail?queue=mails", "Pause queue", "Paused queue 'mails'"),
+        ("/queues/detail?queue=mails", "Resume queue", "Resumed queue 'mails'"),
         ("/schedules/detail?name=close-books", "Pause", "Paused schedule"),
-        ("/batches", "Cancel", "deleted 2 jobs"),
+        ("/batches", "Cancel", "deleted 2 pending jobs"),
     ]:
         any_page.goto(url)
         any_page.get_by_role("link", name=label, exact=True).first.click()
@@ -57,7 +57,7 @@ def test_retry_selected_rows(any_page: Page, store: rota.Store) -> None:
         any_page.get_by_label(f"Select job {job_id}", exact=True).check()
     any_page.get_by_role("button", name="Retry").click()
 
-    confirm(any_page, "Requeued 2 jobs")
+    confirm(any_page, "Requeued 2 dead jobs")
     assert [store.get_job(job_id).state for job_id in ids] == ["pending", "pending"]
 
 
@@ -72,7 +72,7 @@ def test_search_sort_and_delete_all_matches(page: Page, store: rota.Store) -> No
     page.get_by_label("Select all").check()
     page.get_by_role("button", name="Delete").click()
 
-    confirm(page, "Deleted 2 jobs")
+    confirm(page, "Deleted jobs 1, 3")
     assert [job.payload for job in queue.jobs()] == ["ham"]
 
 
@@ -80,10 +80,10 @@ def test_bulk_action_keeps_the_filter(page: Page, store: rota.Store) -> None:
     queue = store.queue("mails")
     queue.enqueue_many([rota.JobSpec(n, name=name) for n in range(53) for name in ("spam", "invoice")])
     page.goto("/jobs?queue=mails&state=pending&name=spam&refresh=off")
-    for count in (50, 3):
+    for message in ("Cancelled 50 jobs", "Cancelled jobs 1, 3, 5"):
         page.get_by_label("Select all").check()
         page.get_by_role("button", name="Cancel").click()
-        confirm(page, f"Cancelled {count} jobs")
+        confirm(page, message)
 
     assert [job.name for job in queue.jobs(limit=200)] == ["invoice"] * 53
 
@@ -202,6 +202,6 @@ def test_guided_redrive(any_page: Page, store: rota.Store) -> None:
     page.get_by_label("jobs per second").fill("20")
     page.get_by_role("button", name="Retry all 89 jobs").click()
 
-    expect(page.get_by_role("status")).to_contain_text("Requeued 89 jobs at 20/s")
+    expect(page.get_by_role("status")).to_contain_text("Requeued 89 dead jobs at 20/s")
     expect(page.get_by_text("1 job in 1 error group")).to_be_visible()
     expect(page).to_have_url("/failures?queue=mails&since=1h")

@@ -136,9 +136,9 @@ def test_the_audit_log_omits_signal_values(tmp_path: Path) -> None:
     with rota.open(url) as store:
         job_id, value = store.queue("default").enqueue({}), json.dumps(SECRET)
         client = TestClient(rota.web.app(store, authorize=lambda request, action: True))
-        form = {"queue": "default", "id": str(job_id), "name": "first", "value": value}
+        form = {"queue": "default", "id": str(job_id), "name": "first", "value": value, "early": "1"}
         client.post("/actions/signal", data=form, headers={"Sec-Fetch-Site": "same-origin"})
-        assert main(["signal", str(job_id), "second", value, "--url", url]) == 0
+        assert main(["signal", str(job_id), "second", value, "--early", "--url", url]) == 0
 
         assert [entry.command.split()[3:5] for entry in store.audit_log()] == [["second", "JSON"], ["first", "JSON"]]
         assert SECRET not in repr(store.audit_log())

@@ -41,7 +41,7 @@ def test_signal_action(client: Client, store: rota.Store, fields: dict[str, str]
         assert client.submit("/actions/signal", **target, value=invalid).status_code == 400
 
     assert f"rota signal {result.id} approved" in client.perform("signal", **target, **fields)
-    assert "no longer waiting" in client.submit("/actions/signal", **target, **fields).text
+    assert "is not waiting for" in client.submit("/actions/signal", **target, **fields).text
     app.drain()
 
     assert result.get(0) is received
@@ -84,7 +84,7 @@ def test_delete_warns_that_it_covers_unfinished_children(
     value = {"id": dead.id, "cause": dead.cause, "all": 1}[selector]
     form = {"queue": "default", "state": "dead", "as_of": clock.now(), selector: value}
 
-    assert "Deleting a workflow also deletes its unfinished children." in client.get("/actions/purge", params=form).text
+    assert "This also deletes 1 child job (1 pending)." in client.get("/actions/purge", params=form).text
     assert store.queue("children").stats().pending == 1
     client.perform("purge", **form)
     assert store.queue("children").jobs() == []

@@ -28,7 +28,7 @@ class Advice(NamedTuple):
     command: Command | None = None
 
 
-class Refused(ValueError):  # noqa: N818 (like the public errors, it is named for what happened)
+class Refused(ValueError):
     """Raised instead of returning a plan that would do harm, or have no effect.
 
     Attributes:

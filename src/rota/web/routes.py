@@ -48,4 +48,4 @@ GET_ROUTES: dict[str, View] = {
     "/search": search.search,
     "/actions/{action}": actions.confirm,
 }
-POST_ROUTES: dict[str, View] = {"/actions/{action}": actions.perform}
+POST_ROUTES: dict[str, View] = {"/actions/{action}": actions.perform, "/actions/{action}/command": actions.command_line}

@@ -191,7 +191,8 @@ def test_audit_log_records_changes_only(cli: Cli, store: rota.Store) -> None:
         "rota purge mail --yes",
     ]
     assert {action.who.split("@")[0] for action in actions} == {getpass.getuser()}
-    assert (actions[-1].queue, actions[-1].ids, actions[-1].outcome) == ("mail", [first], f"Cancelled job {first}.")
+    message = f"Cancelled job {first}. Skipped job 999 (not pending or running)."
+    assert (actions[-1].queue, actions[-1].ids, actions[-1].outcome) == ("mail", [first], message)
     head, newest, *_ = cli.ok("audit").out.splitlines()
     assert head.split() == ["ID", "WHEN", "USER", "COMMAND", "OUTCOME"]
     assert "  rota purge mail --yes  " in newest
@@ -209,7 +210,7 @@ def test_audit_failure_is_only_a_warning(cli: Cli, store: rota.Store, monkeypatc
 
     result = cli.ok("purge", "mail", "--yes")
 
-    assert (store.queue("mail").jobs(), result.err) == ([], "Warning: could not write to the audit log: locked\n")
+    assert (store.queue("mail").jobs(), result.err) == ([], "Warning: could not write to the audit log: locked.\n")
 
 
 def test_stats_warns_if_a_queue_has_lost_its_workers(cli: Cli, store: rota.Store, url: str) -> None:

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from rota.admin.plans import Advice, Outcome, Plan
 from rota.admin.selection import Scope
-from rota.client._async.store import AsyncStore
+from rota.client.stores import AsyncStore
 from rota.errors import RotaError
 
 
@@ -38,16 +38,28 @@ class Action(ABC):
             outcome = await self.apply(store, plan)
         except (KeyboardInterrupt, RotaError):
             # Jobs are changed in several transactions, and the earlier ones have committed.
-            for queue in plan.scope.queues:
+            for name in plan.scope.queues:
                 message = f"Interrupted while trying to {plan.summary}. Some jobs may have been changed."
                 with suppress(RotaError):
-                    await store.log_action(user, command, queue=queue, outcome=message)
+                    await store.log_action(user, command, queue=name, outcome=message)
             raise
         if not outcome.is_change:
             return outcome
         try:
-            ids = [*outcome.ids, *outcome.descendants]
-            await store.log_action(user, command, queue=outcome.queue, outcome=outcome.message, ids=ids)
+            for queue, ids in _ids_by_queue(plan, outcome).items():
+                await store.log_action(user, command, queue=queue, outcome=outcome.message, ids=ids)
         except RotaError as error:
             return replace(outcome, advice=[*outcome.advice, Advice(f"could not write to the audit log: {error}")])
         return outcome
+
+
+def _ids_by_queue(plan: Plan, outcome: Outcome) -> dict[str | None, list[int]]:
+    """Split an outcome into audit entries, which name one queue each. Descendants count towards their ancestor's."""
+    if len(plan.scope.queues) < 2:
+        return {outcome.queue: [*outcome.ids, *outcome.descendants]}
+    entries: dict[str | None, list[int]] = {}
+    for queue in plan.scope.queues:
+        if ids := sorted(set(outcome.ids).intersection(plan.scope.ids(queue))):
+            along = {child for parent in ids for _, child in plan.descendants.get(parent, ())}
+            entries[queue] = ids + sorted(along.intersection(outcome.descendants))
+    return entries

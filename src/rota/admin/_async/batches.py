@@ -10,7 +10,7 @@ from rota.admin._async.jobs import Purge
 from rota.admin.plans import Missing, Outcome, Plan
 from rota.admin.selection import Scope, Selection
 from rota.client._async.batch import AsyncBatch
-from rota.client._async.store import AsyncStore
+from rota.client.stores import AsyncStore
 from rota.model.rows import JobFilter
 from rota.utils.commands import Command
 from rota.utils.formatting import pluralize

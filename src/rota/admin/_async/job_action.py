@@ -14,8 +14,8 @@ from rota.admin.plans import Advice, Outcome, Plan, describe_counts, describe_jo
 from rota.admin.selection import Scope, Selection, died_at
 from rota.admin.status import state_label
 from rota.client._async import workflows
-from rota.client._async.store import AsyncStore
 from rota.client.context import QueueContext
+from rota.client.stores import AsyncStore
 from rota.model.rows import JobRow, State
 from rota.utils.formatting import format_count, pluralize
 

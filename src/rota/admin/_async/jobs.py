@@ -9,8 +9,8 @@ from rota.admin._async.job_action import JobAction
 from rota.admin.plans import Advice, Outcome, Plan, describe_place
 from rota.admin.selection import Scope
 from rota.client._async import runtime, workflows
-from rota.client._async.store import AsyncStore
 from rota.client.context import QueueContext
+from rota.client.stores import AsyncStore
 from rota.engines.base.bulk import bulk_step, in_chunks
 from rota.model import checkpoints, rules
 from rota.model.rows import JobFilter, JobRow
@@ -49,7 +49,9 @@ class Redrive(JobAction):
                 jobs = pluralize(count, "job")
                 plan.notes.append(f"{jobs} will lose a unique key to another job, which may do the same work.")
             if groups := ", ".join(preview.paused_groups):
-                lead = "This also resumes these paused groups" if self.resume else "Resume these paused groups afterwards"
+                lead = (
+                    "This also resumes these paused groups" if self.resume else "Resume these paused groups afterwards"
+                )
                 plan.notes.append(f"{lead}: {groups[:300]}{'…' if groups[300:] else '.'}")
             if len(ids) > _MAX_CHECKED_JOBS:
                 plan.notes.append(f"The first {_MAX_CHECKED_JOBS} were checked for conflicts.")
@@ -69,7 +71,8 @@ class Redrive(JobAction):
             for group in result.paused_groups if self.resume and not dry_run else ():
                 await queue.resume(group)
             advice += self._advise(name, result)
-        message = f"{'Would requeue' if dry_run else 'Requeued'} {pluralize(total.count, 'dead job')}."
+        message = f"{'Would requeue' if dry_run else 'Requeued'} {pluralize(total.count, 'dead job')}"
+        message += f" at {self.rate}." if self.rate else "."
         if self.resume and total.paused_groups:
             message += f" {'Would resume' if dry_run else 'Resumed'} {pluralize(len(total.paused_groups), 'group')}."
         return self.outcome(plan, total.ids, message, total, advice=advice)
@@ -121,7 +124,9 @@ class Purge(JobAction):
         for name in plan.scope.queues:
             named = plan.scope.ids(name) if self.selection.ids and plan.count <= rules.CHUNK_SIZE else None
             await workflows.delete_descendants(QueueContext(store.session, name), "purge", named)
-        place = "" if self.selection.ids else f" from {describe_place(self.selection.queue, self.selection.where.group)}"
+        place = (
+            "" if self.selection.ids else f" from {describe_place(self.selection.queue, self.selection.where.group)}"
+        )
         descendants = await self.descendants_of(store, plan, deleted)
         message = f"Deleted {self.describe(deleted)}{place}."
         return self.outcome(plan, deleted, message, len(deleted), descendants=descendants)

@@ -11,8 +11,8 @@ from rota.admin._async.actions import Action
 from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_place
 from rota.admin.selection import Scope
 from rota.client._async import runtime
-from rota.client._async.store import AsyncStore
 from rota.client.options import given
+from rota.client.stores import AsyncStore
 from rota.model import declared_limits, rows, rules
 from rota.utils import units, validation
 from rota.utils.commands import Command
@@ -137,7 +137,8 @@ class Configure(Action):
         reverting = await self._declared_options(store) & self.changes.keys()
         await store.configure(self.queue, **self.changes)
         options = await store.queue(self.queue).options()
-        values = ", ".join(f"{name}={'default' if value is None else options[name]}" for name, value in self.changes.items())
+        stored = {name: "default" if value is None else options[name] for name, value in self.changes.items()}
+        values = ", ".join(f"{name}={value}" for name, value in stored.items())
         advice = [Advice(f"your code declares {_list(reverting)}, so that reverts when a worker starts")]
         message = f"Updated queue {self.queue!r}: {values}."
         return Outcome(message, options, queue=self.queue, advice=advice if reverting else ())

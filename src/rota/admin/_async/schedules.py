@@ -9,7 +9,7 @@ from rota.admin._async.actions import Action
 from rota.admin.plans import Advice, Missing, Outcome, Plan
 from rota.admin.selection import Scope
 from rota.client._async.schedules import enqueue_now
-from rota.client._async.store import AsyncStore
+from rota.client.stores import AsyncStore
 from rota.records import Schedule
 from rota.utils.commands import Command
 

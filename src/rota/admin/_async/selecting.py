@@ -8,9 +8,9 @@ from typing import Literal
 
 from rota.admin.selection import Selection
 from rota.client._async import cancellation, paging, runtime, workflows
-from rota.client._async.store import AsyncStore
 from rota.client.context import QueueContext
 from rota.client.session import Session
+from rota.client.stores import AsyncStore
 from rota.engines.base.bulk import in_chunks
 from rota.model import rules
 from rota.model.checkpoints import ChildBatch, Children
@@ -70,7 +70,7 @@ async def existing(session: Session, jobs: Iterable[tuple[str, int]]) -> set[int
 
 async def descendants(queue: QueueContext, ids: list[int], reach: Reach) -> dict[int, list[tuple[str, JobRow]]]:
     """Return, for each of these jobs that has any, the descendants that go along with it, and their queues."""
-    found = defaultdict(list)
+    found = defaultdict[int, list[tuple[str, JobRow]]](list)
     # Each entry has a queue, and maps some of its jobs to their selected ancestors.
     stack = [(queue, {job_id: job_id for job_id in ids})]
     while stack:

@@ -10,8 +10,7 @@ from typing import Any, Protocol
 from rota.admin._async.actions import Action
 from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused
 from rota.admin.selection import Scope
-from rota.client._async import workflows
-from rota.client._async.store import AsyncStore
+from rota.client.stores import AsyncStore
 from rota.errors import PayloadError
 from rota.records import JobRecord, Step
 from rota.utils.commands import Command
@@ -51,10 +50,7 @@ class Signal(Action):
     async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
         job, steps = await _load(store, self.queue, self.job_id)
         awaited = [step.awaited_signal for step in steps if step.awaited_signal]
-        if workflows.has_failed_to_read(job, self.name):
-            summary = f"replace the value of {self.name!r} for job {job.id}"
-            notes = ["The job failed to read the value that it was sent."]
-        elif job.state == "done" or any(_has_ended(step, self.name) for step in steps):
+        if job.state == "done" or any(_has_ended(step, self.name) for step in steps):
             raise _not_waiting(job.id, self.name)
         elif self.name not in awaited and (awaited or not steps) and not self.early:
             # A plain job that accepts a signal counts as a workflow, so that cancelling no longer deletes it.
@@ -66,19 +62,15 @@ class Signal(Action):
         expected = self.find_type(job.name, self.name)
         notes.append(f"The value must match the signal's type{f', {expected.name}' if expected else ''}.")
         value = None if self.text is None else self._parse()
-        if self.text is not None and expected and (problem := expected.problem(value)):
-            raise Refused(f"the signal {self.name!r} has the type {expected.name}, but {problem}")
+        if self.text is not None and expected and (mismatch := expected.problem(value)):
+            raise Refused(f"the signal {self.name!r} has the type {expected.name}, but {mismatch}")
         return Plan(summary=summary, notes=notes)
 
     async def apply(self, store: AsyncStore, plan: Plan) -> Outcome:
         queue, value = store.queue(self.queue), self._parse()
         job, steps = await _load(store, self.queue, self.job_id)
-        is_replacement = workflows.has_failed_to_read(job, self.name)
         try:
-            if is_replacement:
-                is_stored = await workflows.replace_signal(queue.context, job.id, self.name, value)
-            else:
-                is_stored = await queue.signal(job.id, self.name, value)
+            is_stored = await queue.signal(job.id, self.name, value)
         except PayloadError as error:
             raise Refused(f"the value cannot be stored: {error}") from None
         if not is_stored:
@@ -86,9 +78,7 @@ class Signal(Action):
 
         message, advice = f"Sent {self.name!r} to job {job.id}.", []
         awaited = [step.awaited_signal for step in steps if step.awaited_signal]
-        if is_replacement:
-            message = f"Replaced the value of {self.name!r} for job {job.id}."
-        elif awaited and self.name not in awaited:
+        if awaited and self.name not in awaited:
             message += f" It is still waiting for the signal {awaited[-1]!r}."
         if job.state == "dead":
             text = f"job {job.id} is dead, and reads the value only once it is retried"
@@ -101,7 +91,7 @@ class Signal(Action):
         except (ValueError, RecursionError):
             is_placeholder = self.text == "JSON"
             problem = "JSON is a placeholder for the signal's value" if is_placeholder else "the value must be JSON"
-            raise Refused(f"{problem}: write true, 5 or \"text\" with its quotes") from None
+            raise Refused(f'{problem}: write true, 5 or "text" with its quotes') from None
 
 
 @dataclass(frozen=True)

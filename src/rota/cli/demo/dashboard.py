@@ -13,7 +13,7 @@ from pathlib import Path
 
 from rota.cli import output
 from rota.cli.demo.history import create_history
-from rota.cli.errors import ExitCode
+from rota.cli.errors import CommandError, ExitCode
 from rota.cli.supervisor import Supervisor
 from rota.client.session import StoreUrl
 
@@ -21,7 +21,14 @@ _WORKERS = ("worker-1", "worker-2")
 _POLL_INTERVAL = 0.1
 
 
-def run(url: str, preferred_port: int) -> int:
+def choose_port(given: int | None, default: int) -> int:
+    """Return the user's port, or else the default one if it is free, or else 0 for any."""
+    if given is not None and not _is_free(given):
+        raise CommandError(f"cannot listen on port {given}: choose another --port")
+    return given if given is not None else default if _is_free(default) else 0
+
+
+def run(url: str, port: int) -> int:
     """Run the demo until Ctrl-C."""
     # Work on a copy, so that tracebacks point to a file that the user can edit.
     directory = Path(tempfile.mkdtemp(prefix="rota-"), "shop")
@@ -41,7 +48,6 @@ def run(url: str, preferred_port: int) -> int:
         output.echo(f"Started {len(_WORKERS)} workers. Their code and logs are in {directory}")
         output.echo("Open the link below, and press Ctrl-C to stop.")
         output.echo()
-        port = preferred_port if _is_free(preferred_port) else 0
         supervisor.start("the dashboard", "web", "--port", str(port), env=environment)
         while supervisor.received_signal is None:
             supervisor.check()

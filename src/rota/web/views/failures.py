@@ -11,14 +11,13 @@ from rota import AsyncStore, DeadLetterFilter
 from rota.admin._async.workers import has_worker
 from rota.admin.status import Status, job_status
 from rota.client.options import ALL, given
-from rota.utils.commands import Command
-from rota.web.actions import Link, filter_options, origin
+from rota.web.actions import DEFAULT_RATE, MAX_JOBS, Link, origin
+from rota.web.actions import redrive as redrive_form
 from rota.web.context import PAGE_SIZE, Context, Page
 from rota.web.error_groups import ErrorReport, load_errors
+from rota.web.forms import Form
 
-_DRY_RUN_LIMIT = 500
 _SAMPLE_SIZE = 10
-_DEFAULT_RATE = 50
 
 
 async def failure_list(context: Context) -> Page:
@@ -65,26 +64,32 @@ async def redrive(context: Context) -> Page:
     queue, cause = context.store.queue(context.required_name("queue")), context.text("cause")
     if cause is None:
         raise HTTPException(400, "Invalid URL: cause is required.")
-    where = DeadLetterFilter(cause=cause, **given(error=context.text("error"), since=context.failed_since))
-    groups = await queue.failures(where)
-    dry_run = await queue.redrive(where=where, limit=_DRY_RUN_LIMIT, dry_run=True)
+    # A refresh keeps the cut-off, so that the count cannot grow under the user's pointer.
+    as_of = context.text("as_of") or repr(context.now)
+    fields = {"queue": queue.name, "cause": cause, "error": context.text("error"), "since": context.text("since")}
+    try:
+        form = redrive_form(context, Form((name, value or "") for name, value in {**fields, "as_of": as_of}.items()))
+    except ValueError as error:
+        raise HTTPException(400, f"Invalid URL: {error}.") from None
+    plan = await form.action.plan(context.store)
     sample = [await queue.get_job(id) for id in context.integers("sample")[:_SAMPLE_SIZE]]
     # Successful jobs are normally deleted.
     statuses = [job_status(job, context.now) if job else Status("Done", "success") for job in sample]
     values = {
         "queue": queue.name,
         "cause": cause,
-        "group": groups[0] if groups else None,
-        "dry_run": dry_run,
-        "next_sample": dry_run.ids[:_SAMPLE_SIZE],
+        "fields": {**fields, "as_of": as_of, "back": context.text("back")},
+        "plan": plan,
+        "is_partial": plan.count == MAX_JOBS,
+        "next_sample": plan.scope.ids()[:_SAMPLE_SIZE],
         "outcomes": Counter(Status(status.label, status.tone) for status in statuses),
         "failed_again": [job for job in sample if job and job.attempts and job.state in ("pending", "dead")],
         "has_worker": await has_worker(queue, await context.store.workers(), context.now),
-        "rate": _DEFAULT_RATE,
+        "rate": DEFAULT_RATE,
         "failures": origin(context.text("back")) or Link("/failures"),
-        "command": context.command_line(
-            Command("redrive", queue.name, **filter_options(where), rate=f"{_DEFAULT_RATE}/s")
-        ),
+        "command": context.command_line(form.command),
         "is_allowed": await context.is_allowed("redrive"),
     }
-    return Page("redrive.html", "Retry dead jobs", values)
+    # Each refresh reads the whole error group, so refresh only while there is something to watch.
+    is_running = any(job and job.state in ("pending", "processing") for job in sample)
+    return Page("redrive.html", "Retry dead jobs", values, auto_refresh=is_running, pinned={"as_of": as_of})

@@ -1,0 +1,66 @@
+# Generated from _async/actions.py by tools/generate.py. Do not edit.
+"""The two steps that every action has."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from contextlib import suppress
+from dataclasses import replace
+
+from rota.admin.plans import Advice, Outcome, Plan
+from rota.admin.selection import Scope
+from rota.client.stores import Store
+from rota.errors import RotaError
+
+
+class Action(ABC):
+    """A change that an operator asks for.
+
+    Show `plan(store)`. Once the operator has confirmed it, pass `plan(store, shown.scope)` to `perform`. The second
+    plan repeats the checks, and drops the jobs that have changed in the meantime. Without a confirmation, pass the
+    first plan.
+    """
+
+    @abstractmethod
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        """Work out what the action will do, to no job outside `confirmed`.
+
+        Raises:
+            Refused: If the action must not go ahead.
+        """
+
+    @abstractmethod
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        """Carry out a plan."""
+
+    def perform(self, store: Store, plan: Plan, *, user: str, command: str) -> Outcome:
+        """Carry out a plan, and record any change in the audit log."""
+        try:
+            outcome = self.apply(store, plan)
+        except (KeyboardInterrupt, RotaError):
+            # Jobs are changed in several transactions, and the earlier ones have committed.
+            for name in plan.scope.queues:
+                message = f"Interrupted while trying to {plan.summary}. Some jobs may have been changed."
+                with suppress(RotaError):
+                    store.log_action(user, command, queue=name, outcome=message)
+            raise
+        if not outcome.is_change:
+            return outcome
+        try:
+            for queue, ids in _ids_by_queue(plan, outcome).items():
+                store.log_action(user, command, queue=queue, outcome=outcome.message, ids=ids)
+        except RotaError as error:
+            return replace(outcome, advice=[*outcome.advice, Advice(f"could not write to the audit log: {error}")])
+        return outcome
+
+
+def _ids_by_queue(plan: Plan, outcome: Outcome) -> dict[str | None, list[int]]:
+    """Split an outcome into audit entries, which name one queue each. Descendants count towards their ancestor's."""
+    if len(plan.scope.queues) < 2:
+        return {outcome.queue: [*outcome.ids, *outcome.descendants]}
+    entries: dict[str | None, list[int]] = {}
+    for queue in plan.scope.queues:
+        if ids := sorted(set(outcome.ids).intersection(plan.scope.ids(queue))):
+            along = {child for parent in ids for _, child in plan.descendants.get(parent, ())}
+            entries[queue] = ids + sorted(along.intersection(outcome.descendants))
+    return entries

@@ -1,0 +1,168 @@
+# Generated from _async/job_action.py by tools/generate.py. Do not edit.
+"""What the actions on a selection of jobs have in common."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, ClassVar
+
+from rota.admin._sync import selecting
+from rota.admin._sync.actions import Action
+from rota.admin.plans import Advice, Outcome, Plan, describe_counts, describe_jobs, describe_reasons
+from rota.admin.selection import Scope, Selection, died_at
+from rota.admin.status import state_label
+from rota.client._sync import workflows
+from rota.client.context import QueueContext
+from rota.client.stores import Store
+from rota.model.rows import JobRow, State
+from rota.utils.formatting import format_count, pluralize
+
+_CHANGED = "changed in the meantime"
+
+
+@dataclass(frozen=True)
+class JobAction(Action):
+    """An action on each job of a selection. A subclass says which jobs it leaves out, and changes the others."""
+
+    selection: Selection
+
+    equal_states: ClassVar[tuple[State, ...]] = ()
+    """States between which a confirmed job may move, and still be changed."""
+
+    @property
+    @abstractmethod
+    def requirement(self) -> str:
+        """Why a job that was named by its ID may be skipped, such as `not dead`."""
+
+    @property
+    def reach(self) -> selecting.Reach | None:
+        """How the change is passed on to a workflow's descendants, if it is."""
+        return None
+
+    @abstractmethod
+    def summarize(self, jobs: str) -> str:
+        """Return the plan's summary, given a description of its jobs."""
+
+    def leave_out(self, queue: QueueContext, jobs: list[JobRow]) -> dict[int, str]:
+        """Return the IDs of those jobs that the action must not or cannot change, each with the reason."""
+        return {}
+
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        plan, now = Plan(summary=""), store.session.engine.now()
+        allowed = None if confirmed is None else confirmed.descendants.union(confirmed.ids())
+        along: dict[int, str] = {}
+        effects = Counter[str]()
+        for queue, jobs in self._read(store, confirmed):
+            plan.left_out |= self.leave_out(queue, jobs)
+            ids = sorted(job.id for job in jobs if job.id not in plan.left_out)
+            found = selecting.descendants(queue, ids, self.reach) if self.reach else {}
+            for parent, children in found.items():
+                if allowed is not None and not allowed.issuperset(child.id for _, child in children):
+                    plan.left_out[parent] = "has started more child jobs in the meantime"
+                    continue
+                plan.descendants[parent] = [(name, child.id) for name, child in children]
+                along |= {child.id: state_label(child, now).lower() for _, child in children}
+            jobs = [job for job in jobs if job.id not in plan.left_out]
+            for job in jobs:
+                plan.scope.jobs.setdefault((queue.name, job.state), []).append(job.id)
+                plan.scope.last_death = max(plan.scope.last_death, died_at(job))
+                plan.breakdown.add(job, now)
+            if self.reach:
+                unfinished = [job for job in jobs if job.state != "done" and job.batch is not None]
+                children_of_others = workflows.needed_children(store.session, jobs)
+                effects["children"] += len(children_of_others)
+                effects["members"] += sum(job.id not in children_of_others for job in unfinished)
+
+        for ids in plan.scope.jobs.values():
+            ids.sort()
+        planned = set(plan.scope.ids())
+        plan.scope.descendants = along.keys() - planned
+        confirmed_ids = set() if confirmed is None else set(confirmed.ids())
+        for job_id in confirmed_ids.union(self.selection.ids or ()) - planned:
+            plan.left_out.setdefault(job_id, _CHANGED if job_id in confirmed_ids else self.requirement)
+        self._describe(plan, Counter(along[job_id] for job_id in plan.scope.descendants), effects)
+        return plan
+
+    def _read(self, store: Store, confirmed: Scope | None) -> Iterator[tuple[QueueContext, list[JobRow]]]:
+        """Yield the selected jobs. After a confirmation, yield only the confirmed ones that are as they were."""
+        for name, ids in (selecting.locate(store, self.selection)).items():
+            queue = QueueContext(store.session, name)
+            if confirmed is None:
+                for jobs in selecting.select(queue, self.selection, ids):
+                    yield queue, jobs
+                continue
+            states = {id: state for (other, state), ids in confirmed.jobs.items() if other == name for id in ids}
+            for jobs in selecting.select(queue, self.selection, sorted(states.keys() & (ids or states))):
+                yield queue, [job for job in jobs if self._is_unchanged(job, states[job.id], confirmed)]
+
+    def _is_unchanged(self, job: JobRow, state: State, confirmed: Scope) -> bool:
+        is_equal = job.state == state or (job.state in self.equal_states and state in self.equal_states)
+        return is_equal and died_at(job) <= confirmed.last_death
+
+    def _describe(self, plan: Plan, descendants: Counter[str], effects: Counter[str]) -> None:
+        states, tasks = plan.breakdown.states, plan.breakdown.tasks
+        jobs = self.describe(plan.scope.ids())
+        if len(tasks) > 1:
+            jobs += f" of {format_count(len(tasks), '' in tasks)} different tasks"
+        plan.summary = self.summarize(jobs) + (f" ({describe_counts(states)})" if len(states) > 1 else "")
+        if descendants:
+            children = f"{pluralize(descendants.total(), 'child job')} ({describe_counts(descendants)})"
+            results = ", including their results" if descendants["done"] else ""
+            plan.notes.append(f"This also {self.reach}s {children}{results}.")
+        if count := effects["children"]:
+            plan.notes.append(f"Workflows that can still run will take {pluralize(count, 'child job')} for failed.")
+        if (count := effects["members"]) and self.selection.where.batch is None:
+            plan.notes.append(
+                f"This includes {pluralize(count, 'batch member')}. If one is deleted, a callback that needs all "
+                "members to succeed is cancelled."
+            )
+        plan.notes += describe_reasons("This leaves out", plan.left_out)
+        if not plan.count:
+            plan.no_effect = self._no_match
+
+    @property
+    def _no_match(self) -> str:
+        state = self.selection.state
+        return "Nothing was changed." if self.selection.ids else f"No {f'{state} jobs' if state else 'jobs'} match."
+
+    def describe(self, ids: Sequence[int]) -> str:
+        """Return `jobs 1, 2` if the operator has named them, or else `2 dead jobs`."""
+        state = self.selection.state
+        return describe_jobs(ids) if self.selection.ids else pluralize(len(ids), f"{state} job" if state else "job")
+
+    def outcome(
+        self,
+        plan: Plan,
+        ids: Sequence[int],
+        message: str,
+        value: Any,
+        *,
+        descendants: Sequence[int] = (),
+        advice: Sequence[Advice] = (),
+    ) -> Outcome:
+        """Account for every job of a plan, given those that the store has changed."""
+        skipped = plan.left_out | dict.fromkeys(set(plan.scope.ids()).difference(ids), _CHANGED)
+        sentences = [message if ids else self._no_match]
+        if descendants:
+            verb = "cancelled" if self.reach == "cancel" else "deleted"
+            sentences.append(f"Also {verb} {pluralize(len(descendants), 'child job')}.")
+        queues = plan.scope.queues
+        return Outcome(
+            " ".join(sentences + describe_reasons("Skipped", skipped)),
+            value,
+            is_change=bool(ids),
+            queue=queues[0] if len(queues) == 1 else None,
+            ids=sorted(ids),
+            descendants=sorted(descendants),
+            skipped=skipped,
+            advice=advice,
+        )
+
+    def descendants_of(self, store: Store, plan: Plan, ids: Sequence[int]) -> list[int]:
+        """Return the descendants that went along with the changed jobs."""
+        along = {child for parent in ids for child in plan.descendants.get(parent, ())}
+        kept = selecting.existing(store.session, along) if self.reach == "delete" else set()
+        return sorted({job_id for _, job_id in along} - kept - set(ids))

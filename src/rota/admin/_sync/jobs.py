@@ -1,0 +1,234 @@
+# Generated from _async/jobs.py by tools/generate.py. Do not edit.
+"""Retrying, deleting, cancelling and starting jobs."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from rota.admin._sync import selecting
+from rota.admin._sync.job_action import JobAction
+from rota.admin.plans import Advice, Outcome, Plan, describe_place
+from rota.admin.selection import Scope
+from rota.client._sync import runtime, workflows
+from rota.client.context import QueueContext
+from rota.client.stores import Store
+from rota.engines.base.bulk import bulk_step, in_chunks
+from rota.model import checkpoints, rules
+from rota.model.rows import JobFilter, JobRow
+from rota.records import RedriveResult
+from rota.utils.commands import Command
+from rota.utils.formatting import pluralize
+
+_MAX_CHECKED_JOBS = 500  # Each unique key costs a query.
+_WAITS = {
+    "sleep": "sleeping in a workflow, which only ending the wait changes",
+    "signal": "waiting for a signal, which only sending it or ending the wait changes",
+    "interval": "waiting between two rounds of a loop",
+}
+
+
+@dataclass(frozen=True)
+class Redrive(JobAction):
+    """Requeue the jobs of a selection of dead letters, at `rate`. With `resume`, resume their paused groups too."""
+
+    rate: str | None = None
+    resume: bool = False
+
+    @property
+    def requirement(self) -> str:
+        return "not in the dead-letter queue"
+
+    def summarize(self, jobs: str) -> str:
+        return f"retry {jobs} in {describe_place(self.selection.queue, self.selection.where.group)}"
+
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        plan = super().plan(store, confirmed)
+        for name in plan.scope.queues if confirmed is None else ():
+            ids = plan.scope.ids(name)
+            preview = store.queue(name).redrive(ids[:_MAX_CHECKED_JOBS], dry_run=True)
+            if count := preview.keys_taken:
+                jobs = pluralize(count, "job")
+                plan.notes.append(f"{jobs} will lose a unique key to another job, which may do the same work.")
+            if groups := ", ".join(preview.paused_groups):
+                lead = (
+                    "This also resumes these paused groups" if self.resume else "Resume these paused groups afterwards"
+                )
+                plan.notes.append(f"{lead}: {groups[:300]}{'…' if groups[300:] else '.'}")
+            if len(ids) > _MAX_CHECKED_JOBS:
+                plan.notes.append(f"The first {_MAX_CHECKED_JOBS} were checked for conflicts.")
+        return plan
+
+    def apply(self, store: Store, plan: Plan, *, dry_run: bool = False) -> Outcome:
+        total, advice = RedriveResult([], 0, [], 0), []
+        for name in plan.scope.queues:
+            queue = store.queue(name)
+            result = queue.redrive(plan.scope.ids(name), rate=self.rate, dry_run=dry_run)
+            total = RedriveResult(
+                total.ids + result.ids,
+                total.count + result.count,
+                total.paused_groups + result.paused_groups,
+                total.keys_taken + result.keys_taken,
+            )
+            for group in result.paused_groups if self.resume and not dry_run else ():
+                queue.resume(group)
+            advice += self._advise(name, result)
+        message = f"{'Would requeue' if dry_run else 'Requeued'} {pluralize(total.count, 'dead job')}"
+        message += f" at {self.rate}." if self.rate else "."
+        if self.resume and total.paused_groups:
+            message += f" {'Would resume' if dry_run else 'Resumed'} {pluralize(len(total.paused_groups), 'group')}."
+        return self.outcome(plan, total.ids, message, total, advice=advice)
+
+    def _advise(self, queue: str, result: RedriveResult) -> list[Advice]:
+        advice = []
+        if count := result.keys_taken:
+            advice.append(Advice(f"{pluralize(count, 'job')} will run without a unique key, because it is taken"))
+        if result.paused_groups and not self.resume:
+            first, *others = result.paused_groups
+            advice.append(Advice(f"group {first!r} is paused", "run", Command("resume", queue, group=first)))
+            if others:
+                text = f"{pluralize(len(others), 'more group')} must be resumed too"
+                advice.append(Advice(text, "see", Command("groups", queue, paused=True)))
+        return advice
+
+
+@dataclass(frozen=True)
+class Purge(JobAction):
+    """Delete jobs in any state, with their descendants."""
+
+    @property
+    def requirement(self) -> str:
+        return f"not found in state {self.selection.state}" if self.selection.state else "not found"
+
+    @property
+    def reach(self) -> selecting.Reach:
+        return "delete"
+
+    def summarize(self, jobs: str) -> str:
+        return f"delete {jobs} from {describe_place(self.selection.queue, self.selection.where.group)}"
+
+    def leave_out(self, queue: QueueContext, jobs: list[JobRow]) -> dict[int, str]:
+        if self.selection.ids or self.selection.state != "done":
+            return {}
+        return dict.fromkeys(workflows.needed_children(queue.session, jobs), "needed by an unfinished workflow")
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        deleted: list[int] = []
+        for (name, state), ids in plan.scope.jobs.items():
+            # The engine checks the selection's state again, in the same atomic step as the deletion.
+            where = JobFilter(self.selection.where.state)
+            if state == "dead":
+                where = JobFilter("dead", until=plan.scope.last_death + 1)
+            for chunk in in_chunks(ids):
+                with bulk_step("purge", has_changes=bool(deleted)):
+                    deleted += _delete(QueueContext(store.session, name), where, chunk)
+        # Descendants go last, because some of them may be in the plan themselves.
+        for name in plan.scope.queues:
+            named = plan.scope.ids(name) if self.selection.ids and plan.count <= rules.CHUNK_SIZE else None
+            workflows.delete_descendants(QueueContext(store.session, name), "purge", named)
+        place = (
+            "" if self.selection.ids else f" from {describe_place(self.selection.queue, self.selection.where.group)}"
+        )
+        descendants = self.descendants_of(store, plan, deleted)
+        message = f"Deleted {self.describe(deleted)}{place}."
+        return self.outcome(plan, deleted, message, len(deleted), descendants=descendants)
+
+
+def _delete(queue: QueueContext, where: JobFilter, ids: list[int]) -> list[int]:
+    """Delete those of the jobs that match, and return their IDs."""
+    scope = queue.session.autocommit()
+    count = runtime.call(scope.runner, queue.engine.purge, where._replace(ids=ids))
+    scope.wake(queue.address)
+    if count == len(ids):
+        return ids
+    # Engines only report a number. If more jobs are gone than that, the others have just finished, and those are most
+    # likely the oldest.
+    gone = sorted(set(ids) - selecting.existing(queue.session, [(queue.name, job_id) for job_id in ids]))
+    return gone[len(gone) - count :]
+
+
+@dataclass(frozen=True)
+class Cancel(JobAction):
+    """Delete plain jobs, and ask workflows to clean up and stop. With `force`, delete those too."""
+
+    force: bool = False
+
+    equal_states = ("pending", "processing")
+
+    @property
+    def requirement(self) -> str:
+        return "not pending or running"
+
+    @property
+    def reach(self) -> selecting.Reach:
+        return "delete" if self.force else "cancel"
+
+    def summarize(self, jobs: str) -> str:
+        return f"delete {jobs} without cleanup" if self.force else f"cancel {jobs}"
+
+    def leave_out(self, queue: QueueContext, jobs: list[JobRow]) -> dict[int, str]:
+        finished = [job for job in jobs if job.state not in self.equal_states]
+        return {job.id: self.requirement for job in finished if self.force or not _can_clean_up(queue, job)}
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        cancelled: list[int] = []
+        # Children first, because their parent would take them along, and they would then seem to be skipped.
+        jobs = [(job_id, name) for name in plan.scope.queues for job_id in plan.scope.ids(name)]
+        for job_id, name in sorted(jobs, reverse=True):
+            queue = store.queue(name)
+            with bulk_step("cancel", has_changes=bool(cancelled)):
+                if queue.cancel(job_id) if self.force else queue.request_cancel(job_id):
+                    cancelled.append(job_id)
+        cancelled.sort()
+        described = self.describe(cancelled)
+        message = f"Deleted {described}, skipping any cleanup." if self.force else f"Cancelled {described}."
+        descendants = self.descendants_of(store, plan, cancelled)
+        return self.outcome(plan, cancelled, message, cancelled, descendants=descendants)
+
+
+def _can_clean_up(queue: QueueContext, job: JobRow) -> bool:
+    """Return whether cancelling a finished job would redrive it."""
+    names = [checkpoints.STARTED, checkpoints.CANCEL]
+    started, request = runtime.call(queue.session.engine, queue.engine.checkpoint_values, job.id, names)
+    action = rules.cancel_action(
+        job.state,
+        is_running=False,
+        is_early=False,
+        has_started=started is not None,
+        has_cancel_request=request is not None,
+        is_child=False,
+    )
+    return action is not None
+
+
+@dataclass(frozen=True)
+class RunNow(JobAction):
+    """End the delay or the backoff of jobs."""
+
+    @property
+    def requirement(self) -> str:
+        return "not scheduled or retrying"
+
+    def summarize(self, jobs: str) -> str:
+        return f"make {jobs} in {describe_place(self.selection.queue, self.selection.where.group)} ready"
+
+    def leave_out(self, queue: QueueContext, jobs: list[JobRow]) -> dict[int, str]:
+        now, reasons = queue.session.engine.now(), {}
+        for job in jobs:
+            if job.state != "pending":
+                reasons[job.id] = self.requirement
+            elif job.run_at <= now:
+                reasons[job.id] = "already ready" if job.attempts else self.requirement
+            elif (wait := workflows.current_wait(queue, job)) and not wait.value.startswith("redriven:"):
+                # The job would replay its steps, find that its wait is not over, and go back to sleep.
+                reasons[job.id] = _WAITS.get(wait.value.partition(":")[0], "waiting for child jobs")
+        return reasons
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        readied: list[int] = []
+        for name in plan.scope.queues:
+            queue = store.queue(name)
+            for job_id in plan.scope.ids(name):
+                with bulk_step("run-now", has_changes=bool(readied)):
+                    if queue.run_now(job_id):
+                        readied.append(job_id)
+        return self.outcome(plan, readied, f"Made {self.describe(readied)} ready.", sorted(readied))

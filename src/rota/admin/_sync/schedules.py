@@ -1,0 +1,74 @@
+# Generated from _async/schedules.py by tools/generate.py. Do not edit.
+"""Running, pausing, resuming and deleting a schedule."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal
+
+from rota.admin._sync.actions import Action
+from rota.admin.plans import Advice, Missing, Outcome, Plan
+from rota.admin.selection import Scope
+from rota.client._sync.schedules import enqueue_now
+from rota.client.stores import Store
+from rota.records import Schedule
+from rota.utils.commands import Command
+
+Operation = Literal["run", "pause", "resume", "delete"]
+
+
+@dataclass(frozen=True)
+class ChangeSchedule(Action):
+    """Apply an operation to a schedule. Only a pause has a `reason`."""
+
+    name: str
+    operation: Operation
+    reason: str | None = None
+
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        schedule = self._get(store)
+        plan = Plan(summary=f"{self.operation} schedule {self.name!r}")
+        if self.operation == ("pause" if schedule.paused else "resume"):
+            plan.no_effect = self._unchanged
+        return plan
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        schedule, advice = self._get(store), []
+        match self.operation:
+            case "run":
+                return self._run(store, schedule)
+            case "pause":
+                verb, is_change = "Paused", store.schedules.pause(self.name, reason=self.reason)
+            case "resume":
+                verb, is_change = "Resumed", store.schedules.resume(self.name)
+            case "delete":
+                verb, is_change = "Deleted", store.schedules.delete(self.name)
+                if not is_change:
+                    raise self._missing
+                if schedule.declared:
+                    text = "the next worker will recreate it, unless you also remove its app.schedule() call"
+                    advice.append(Advice(text))
+        message = f"{verb} schedule {self.name!r}." if is_change else self._unchanged
+        return Outcome(message, is_change, is_change=is_change, advice=advice)
+
+    def _run(self, store: Store, schedule: Schedule) -> Outcome:
+        result = enqueue_now(store.session, self.name)
+        if result is None:
+            raise self._missing
+        if result.is_duplicate:
+            advice = Advice(f"job {result.id} is unfinished, or still holds the unique key")
+            return Outcome("Nothing was enqueued.", result.id, is_change=False, advice=[advice])
+        return Outcome(f"Enqueued job {result.id}.", result.id, queue=schedule.item.queue, ids=[result.id])
+
+    def _get(self, store: Store) -> Schedule:
+        if schedule := store.schedules.get(self.name):
+            return schedule
+        raise self._missing
+
+    @property
+    def _missing(self) -> Missing:
+        return Missing(f"schedule {self.name!r} not found", "see", Command("schedules list"))
+
+    @property
+    def _unchanged(self) -> str:
+        return f"Schedule {self.name!r} is {'already' if self.operation == 'pause' else 'not'} paused."

@@ -1,0 +1,103 @@
+# Generated from _async/selecting.py by tools/generate.py. Do not edit.
+"""Reading the jobs of a selection, and the descendants that would go along with them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import Literal
+
+from rota.admin.selection import Selection
+from rota.client._sync import cancellation, paging, runtime, workflows
+from rota.client.context import QueueContext
+from rota.client.session import Session
+from rota.client.stores import Store
+from rota.engines.base.bulk import in_chunks
+from rota.model import rules
+from rota.model.checkpoints import ChildBatch, Children
+from rota.model.rows import JobFilter, JobRow
+from rota.utils import units
+
+Reach = Literal["delete", "cancel"]
+"""How a change is passed on to a workflow's descendants."""
+
+
+def locate(store: Store, selection: Selection) -> dict[str, list[int] | None]:
+    """Return the queues to read, each with the selected IDs that it may have, or `None` for any."""
+    ids = None if selection.ids is None else sorted(selection.ids)
+    if selection.queue is not None:
+        return {selection.queue: ids}
+    if ids is None:
+        return dict.fromkeys(store.queues())
+    by_queue = defaultdict(list)
+    for job_id in ids:
+        if job := store.get_job(job_id):
+            by_queue[job.queue].append(job_id)
+    return dict(by_queue)
+
+
+def select(queue: QueueContext, selection: Selection, ids: list[int] | None) -> Iterator[list[JobRow]]:
+    """Yield a queue's selected jobs in chunks, without their payloads and results."""
+    where, remaining = selection.engine_filter, selection.limit or units.MAX_INT32
+    # Newest first, so that jobs which arrive in the meantime cannot keep the scan going. A limit ends it anyway.
+    newest_first, chunk = selection.limit is None, []
+    for part in [None] if ids is None else in_chunks(ids):
+        for job in paging.scan(queue, where._replace(ids=part), units.MAX_INT32, newest_first=newest_first):
+            if not selection.accepts(job):
+                continue
+            chunk.append(job._replace(payload="", result=None))
+            remaining -= 1
+            if len(chunk) == rules.CHUNK_SIZE or not remaining:
+                yield chunk
+                chunk = []
+            if not remaining:
+                return
+    if chunk:
+        yield chunk
+
+
+def existing(session: Session, jobs: Iterable[tuple[str, int]]) -> set[int]:
+    """Return the IDs of those jobs, given with their queues, that are still stored."""
+    by_queue = defaultdict(set)
+    for queue, job_id in jobs:
+        by_queue[queue].add(job_id)
+    return {
+        job.id
+        for queue, ids in by_queue.items()
+        for chunk in in_chunks(sorted(ids))
+        for job in paging.scan(QueueContext(session, queue), JobFilter(ids=chunk), len(chunk))
+    }
+
+
+def descendants(queue: QueueContext, ids: list[int], reach: Reach) -> dict[int, list[tuple[str, JobRow]]]:
+    """Return, for each of these jobs that has any, the descendants that go along with it, and their queues."""
+    found = defaultdict[int, list[tuple[str, JobRow]]](list)
+    # Each entry has a queue, and maps some of its jobs to their selected ancestors.
+    stack = [(queue, {job_id: job_id for job_id in ids})]
+    while stack:
+        queue, roots = stack.pop()
+        for chunk in in_chunks(sorted(roots)):
+            for parent, batch, states in _batches(queue, chunk, reach):
+                children = [job for job in workflows.list_children(queue.session, batch) if job.state in states]
+                if children:
+                    found[roots[parent]] += [(batch.queue, job) for job in children]
+                    below = {job.id: roots[parent] for job in children}
+                    stack.append((QueueContext(queue.session, batch.queue), below))
+    return dict(found)
+
+
+def _batches(queue: QueueContext, ids: list[int], reach: Reach) -> list[tuple[int, ChildBatch, set[str]]]:
+    """Return each batch of children, with its parent's ID and the states in which its members are affected."""
+    live = {"pending", "processing"}
+    if reach == "cancel":
+        return [(parent, batch, live) for parent, batch in cancellation.open_gathers(queue, ids)]
+    # This follows `workflows.clean_up`, which does the deleting.
+    engine = queue.session.engine
+    gathers = runtime.call(engine, queue.engine.checkpoints, ids, "children:")
+    raised = runtime.call(engine, queue.engine.checkpoints, ids, "cancelled:gather:") if gathers else []
+    ended = {(row.job_id, row.name.replace("cancelled:gather:", "children:", 1)) for row in raised}
+    return [
+        (row.job_id, batch, {"done"} if (row.job_id, row.name) in ended else {"done", *live})
+        for row in gathers
+        for batch in Children.decode(row.value).batches
+    ]

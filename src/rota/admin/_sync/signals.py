@@ -1,0 +1,135 @@
+# Generated from _async/signals.py by tools/generate.py. Do not edit.
+"""Sending a signal to a workflow, and ending its wait."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from rota.admin._sync.actions import Action
+from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused
+from rota.admin.selection import Scope
+from rota.client.stores import Store
+from rota.errors import PayloadError
+from rota.records import JobRecord, Step
+from rota.utils.commands import Command
+
+
+class SignalType(Protocol):
+    """The type that a task declares for a signal."""
+
+    @property
+    def name(self) -> str:
+        """The annotation, such as `bool`."""
+
+    def problem(self, value: Any) -> str | None:
+        """Return why the task could not read this JSON value, if it could not."""
+
+
+@dataclass(frozen=True)
+class Signal(Action):
+    """Give a signal its value, or replace one that the job has failed to read.
+
+    Attributes:
+        queue: The job's queue.
+        job_id: The job ID.
+        name: The signal's name.
+        text: The value as JSON, or `None` while a form has none yet.
+        early: Send it although the job has no step yet, or waits for another signal.
+        find_type: Takes the names of a task and a signal, and returns the type if the app knows it.
+    """
+
+    queue: str
+    job_id: int
+    name: str
+    text: str | None
+    early: bool = False
+    find_type: Callable[[str | None, str], SignalType | None] = lambda task, signal: None
+
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        job, steps = _load(store, self.queue, self.job_id)
+        awaited = [step.awaited_signal for step in steps if step.awaited_signal]
+        if job.state == "done" or any(_has_ended(step, self.name) for step in steps):
+            raise _not_waiting(job.id, self.name)
+        elif self.name not in awaited and (awaited or not steps) and not self.early:
+            # A plain job that accepts a signal counts as a workflow, so that cancelling no longer deletes it.
+            problem = f"is waiting for the signal {awaited[-1]!r}" if awaited else "has no step yet, and may never wait"
+            raise Missing(f"job {job.id} {problem}, so check the ID and the name {self.name!r}", override="early")
+        else:
+            summary, notes = f"send {self.name!r} to job {job.id}", []
+
+        expected = self.find_type(job.name, self.name)
+        notes.append(f"The value must match the signal's type{f', {expected.name}' if expected else ''}.")
+        value = None if self.text is None else self._parse()
+        if self.text is not None and expected and (mismatch := expected.problem(value)):
+            raise Refused(f"the signal {self.name!r} has the type {expected.name}, but {mismatch}")
+        return Plan(summary=summary, notes=notes)
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        queue, value = store.queue(self.queue), self._parse()
+        job, steps = _load(store, self.queue, self.job_id)
+        try:
+            is_stored = queue.signal(job.id, self.name, value)
+        except PayloadError as error:
+            raise Refused(f"the value cannot be stored: {error}") from None
+        if not is_stored:
+            raise _not_waiting(job.id, self.name)
+
+        message, advice = f"Sent {self.name!r} to job {job.id}.", []
+        awaited = [step.awaited_signal for step in steps if step.awaited_signal]
+        if awaited and self.name not in awaited:
+            message += f" It is still waiting for the signal {awaited[-1]!r}."
+        if job.state == "dead":
+            text = f"job {job.id} is dead, and reads the value only once it is retried"
+            advice.append(Advice(text, "run", Command("redrive", self.queue, job.id)))
+        return Outcome(message, True, queue=self.queue, ids=[job.id], advice=advice)
+
+    def _parse(self) -> Any:
+        try:
+            return json.loads(self.text or "")
+        except (ValueError, RecursionError):
+            is_placeholder = self.text == "JSON"
+            problem = "JSON is a placeholder for the signal's value" if is_placeholder else "the value must be JSON"
+            raise Refused(f'{problem}: write true, 5 or "text" with its quotes') from None
+
+
+@dataclass(frozen=True)
+class EndWait(Action):
+    """End a workflow's sleep, or make its wait for a signal time out."""
+
+    queue: str
+    job_id: int
+    name: str
+
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        _, steps = _load(store, self.queue, self.job_id)
+        waits = [step for step in steps if step.state == "waiting" and step.kind in ("sleep", "signal")]
+        if any(step.name == self.name for step in waits):
+            return Plan(summary=f"end the wait of job {self.job_id} for {self.name!r}")
+        if sleep := next((step for step in waits if step.awaited_signal == self.name), None):
+            wake = Command("signal", self.job_id, sleep.name)
+            raise Refused(f"the signal {self.name!r} needs a value", "add one as JSON, or end the sleep with", wake)
+        raise _not_waiting(self.job_id, self.name)
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        if not store.queue(self.queue).end_wait(self.job_id, self.name):
+            raise _not_waiting(self.job_id, self.name)
+        message = f"Ended the wait of job {self.job_id} for {self.name!r}."
+        return Outcome(message, True, queue=self.queue, ids=[self.job_id])
+
+
+def _load(store: Store, queue: str, job_id: int) -> tuple[JobRecord, list[Step]]:
+    job = store.queue(queue).get_job(job_id)
+    if job is None:
+        raise Missing(f"job {job_id} has finished, or does not exist")
+    return job, store.queue(queue).steps(job_id)
+
+
+def _has_ended(step: Step, signal: str) -> bool:
+    return step.kind == "signal" and step.name == signal and step.state in ("done", "timed out")
+
+
+def _not_waiting(job_id: int, name: str) -> Missing:
+    return Missing(f"job {job_id} is not waiting for {name!r}", "see", Command("show", job_id))

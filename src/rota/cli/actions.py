@@ -1,0 +1,87 @@
+"""Confirming, performing and reporting an action of `rota.admin`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from typing import Any
+
+import click
+
+from rota.admin._sync.actions import Action
+from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused
+from rota.admin.selection import Selection
+from rota.cli import output
+from rota.cli.context import CliContext, current_user
+from rota.cli.errors import NotFound
+from rota.model.rows import JobFilter
+from rota.utils.formatting import format_count
+
+_MIN_JOBS_FOR_PROGRESS = 100
+
+ignore_case = click.option("-i", "--ignore-case", is_flag=True, help="Match --error in any case.")
+
+
+def select(ctx: CliContext, queue: str | None, ids: Sequence[int], where: JobFilter, **options: Any) -> Selection:
+    """Build a selection, with a warning if its queue is unknown."""
+    return Selection(queue and ctx.queue(queue).name, where, tuple(ids) or None, **options)
+
+
+def run(ctx: CliContext, action: Action, *, ask: bool = False, args: Sequence[str] = ()) -> Outcome:
+    """Plan and perform an action, after a confirmation with `ask`. `args` replace the command in the audit log."""
+    with _explaining_refusals(ctx):
+        plan = action.plan(ctx.store)
+        if ask and not plan.no_effect:
+            ctx.confirm(plan.summary, _details(plan))
+            plan = action.plan(ctx.store, plan.scope)
+        with output.progress_bar() if plan.count >= _MIN_JOBS_FOR_PROGRESS else nullcontext() as progress:
+            if progress is not None:
+                progress.add_task(f"Changing {format_count(plan.count)} jobs", total=None)
+            return action.perform(ctx.store, plan, user=current_user(), command=ctx.audited_command(args))
+
+
+def report(ctx: CliContext, outcome: Outcome, named: Sequence[int] = ()) -> None:
+    """Print an outcome. Then fail if it has skipped any of the jobs that the user `named`."""
+    skipped = {job_id: reason for job_id, reason in sorted(outcome.skipped.items()) if job_id in named}
+    if outcome.is_change or ctx.json or not skipped:
+        ctx.print_result(outcome.value, outcome.message)
+    if ctx.json and (outcome.descendants or len(outcome.skipped) > len(skipped)):
+        output.info(outcome.message)  # The document covers only the selected jobs that were changed.
+    warn(ctx, outcome)
+    if skipped:
+        lines = [
+            f"{reason}: {output.join_ids(ids)} (see {ctx.command('show', ids[0])})"
+            for reason in dict.fromkeys(skipped.values())
+            if (ids := [job_id for job_id in skipped if skipped[job_id] == reason])
+        ]
+        raise NotFound("\n".join(lines))
+
+
+def warn(ctx: CliContext, outcome: Outcome) -> None:
+    """Print an outcome's advice."""
+    for advice in outcome.advice:
+        output.warn(f"{_format_advice(ctx, advice)}.")
+
+
+def _details(plan: Plan) -> list[str]:
+    lines = []
+    for title, rows in plan.breakdown.sections().items():
+        if title != "State" and rows != [("unnamed", plan.count)]:  # The summary has the states.
+            width = len(format_count(plan.count))
+            lines += [f"{title}s:", *(f"  {format_count(count):>{width}}  {value}" for value, count in rows)]
+    return lines + plan.notes
+
+
+def _format_advice(ctx: CliContext, advice: Advice) -> str:
+    return advice.text if advice.command is None else f"{advice.text}: {advice.lead} {ctx.inline(advice.command)}"
+
+
+@contextmanager
+def _explaining_refusals(ctx: CliContext) -> Iterator[None]:
+    try:
+        yield
+    except Refused as refusal:
+        text = _format_advice(ctx, refusal.advice)
+        if refusal.override:
+            text += f". To go ahead anyway, add --{refusal.override}"
+        raise (NotFound if isinstance(refusal, Missing) else ValueError)(text) from None
