@@ -51,9 +51,9 @@ class Gate:
         """Enqueue in a thread, and wait until the job is in the commit. Racing threads could each open their own."""
         context = self.queue.context
         commits = context.group_commit.get()._latest
-        before = len(commits[context.engine].jobs)
+        before = len(commits[context.engine, group_commit.ENQUEUES].items)
         future = self.threads.submit(enqueue, argument)
-        until(lambda: len(commits[context.engine].jobs) == before + 1)
+        until(lambda: len(commits[context.engine, group_commit.ENQUEUES].items) == before + 1)
         return future
 
     def gather(self, *calls: Awaitable[int], cancel: tuple[int, ...] = ()) -> list[Any]:
@@ -88,7 +88,7 @@ def durable(url: str) -> Iterator[rota.Store]:
 
 @pytest.fixture
 def hold(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(group_commit, "MAX_WAIT", WAIT_TIMEOUT)
+    monkeypatch.setattr(group_commit.ENQUEUES, "max_wait", WAIT_TIMEOUT)
 
 
 @pytest.fixture

@@ -17,6 +17,7 @@ import rota
 from rota.model.rows import Outcome, OutputRow, Settlement
 from rota.model.rules import CHUNK_SIZE
 from rota.testing import ManualClock
+from support.checkpoints import save_checkpoint
 from support.sample_queue import KINDS, SOON, STATES, SUCCESSORS, SampleQueue, control_queue
 from support.wait import WAIT_TIMEOUT
 
@@ -171,7 +172,7 @@ def test_other_writes_to_a_locked_job_are_refused(url: str, clock: ManualClock, 
         "ack": lambda job: job.ack(),
         "ack in a transaction": ack_in_transaction,
         "retry": lambda job: job.retry(),
-        "checkpoint": lambda job: queue.context.engine.save_checkpoint(job.claim, "step:a", "1"),
+        "checkpoint": lambda job: save_checkpoint(queue.context.engine, job.claim, "step:a", "1"),
         "signal": lambda job: queue.signal(job.id, "other", 1),
         "cancel": lambda job: queue.cancel(job.id),
         "request_cancel": lambda job: queue.request_cancel(job.id),

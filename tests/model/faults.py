@@ -16,6 +16,7 @@ from rota.model.rows import (
     NewJob,
     Position,
     RedriveRow,
+    SaveResult,
     Settled,
     Settlement,
 )
@@ -391,6 +392,20 @@ class CancelEndsTheFirstDelay(Model):
 
     def is_early(self, job: Job) -> bool:
         return False
+
+
+class SaveHidesTheCancelRequest(Model):
+    """F16"""
+
+    def save_checkpoint(self, claim: Claim, name: str, value: str) -> SaveResult:
+        return "lost" if super().save_checkpoint(claim, name, value) == "lost" else "saved"
+
+
+class ChildrenAreNotPurged(Model):
+    """F12"""
+
+    def purge_children(self, batch_ids: Sequence[int]) -> list[int]:
+        return [0] * len(batch_ids)
 
 
 class SleepIgnoresItsSignal(Model):

@@ -29,7 +29,10 @@ If {0} has been released, keep the snapshot and add a migration to the engine.
 Otherwise, regenerate it with `python tools/generate.py`."""
 
 # Job and batch IDs, which share a sequence. Audit entries have their own.
-_ID = re.compile(r"((?<!AuditEntry\()\b(?:id|batch|example|callback|last_job)=|\bjob )(\d+)")
+_ID = re.compile(
+    r"((?<!AuditEntry\()\b(?:id|batch|example|callback|last_job)=|\bjob "
+    r"|'rota-batch': '|'rota-parent': '\d+ |\bbatches=\(\('\w+', )(\d+)"
+)
 
 
 @pytest.fixture

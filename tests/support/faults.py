@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 import rota
+from rota.model.checkpoints import STARTED
 
 Fault = Callable[[tuple[Any, ...]], BaseException | None]
 
@@ -31,6 +32,11 @@ class Faults:
         """Make the next `count` calls of an operation fail."""
         errors = iter([error] * count)
         self.fails[operation] = lambda args: next(errors, None)
+
+    def fail_saves(self, count: int, error: BaseException) -> None:
+        """Make the next `count` checkpoints fail, except those that only mark a workflow's start."""
+        errors = iter([error] * count)
+        self.fails["save_checkpoints"] = lambda args: None if args[0][0].name == STARTED else next(errors, None)
 
     def wrap(self, name: str, operation: Callable[..., Any]) -> Callable[..., Any]:
         def call(*args: Any, **kwargs: Any) -> Any:

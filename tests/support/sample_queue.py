@@ -11,6 +11,7 @@ from rota.model.dump import DumpKind
 from rota.model.rows import Settlement
 from rota.testing import ManualClock
 from rota.utils.units import SECOND
+from support.checkpoints import save_checkpoint
 
 # Every delay, lease, pause and retention period lasts for one of these, in seconds.
 SOON = 100
@@ -79,7 +80,7 @@ class SampleQueue:
         self._enqueue(CLAIMED)
         self.leases = leases = {job.payload: job for job in queue.claim_batch("worker", 100)}
         for label in ("running", "dead", "dead and past retention", "cancelled"):
-            assert self.engine.save_checkpoint(leases[label].claim, "step:a", "1")
+            assert save_checkpoint(self.engine, leases[label].claim, "step:a", "1")
         settlements = [
             Settlement(leases["expired while retrying"].claim, "retry", LATER * SECOND),
             Settlement(leases["retrying"].claim, "retry", LATER * SECOND),

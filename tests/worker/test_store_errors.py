@@ -46,7 +46,7 @@ def test_store_error_in_the_tasks_own_code_costs_an_attempt(store: rota.Store, e
 
 @MEMORY
 @pytest.mark.parametrize("error", ERRORS, ids=repr)
-@pytest.mark.parametrize("write", ["save_checkpoint", "spend"])
+@pytest.mark.parametrize("write", ["save_checkpoints", "spend"])
 def test_outage_during_rotas_own_write_keeps_the_attempt(
     manual_store: rota.Store, monkeypatch: pytest.MonkeyPatch, caplog: Any, error: Exception, write: str
 ) -> None:

@@ -61,6 +61,8 @@ ORDERED_HEADER = "rota-ordered"
 """Marks the descendants of a job that blocks an ordered group."""
 MAX_BYTES = 16 * 1024 * 1024
 """How much a job's steps may store, and how full a large signal may leave the job."""
+MAX_CLAIMED_NAMES, MAX_CLAIMED_BYTES = 100, 16 * 1024
+"""How many checkpoints a claim returns with a job, and their values' total size. A worker may prefetch many jobs."""
 _DIGEST_PREFIX = "#arguments "
 
 

@@ -15,6 +15,7 @@ from rota.model.rows import Settlement
 from rota.model.rules import CANCELLED_EARLY, CHUNK_SIZE
 from rota.testing.clock import ManualClock
 from rota.utils.units import HOUR
+from support.checkpoints import save_checkpoint
 
 STATES = ["waiting", "running", "lease expired", "expired", "dead", "done"]
 
@@ -94,7 +95,7 @@ def test_a_request_refunds_the_last_attempt(queue: Any, clock: ManualClock, endi
     """Contract: F16."""
     _, job = prepare(queue, clock, "running", has_started=True)
     assert job.context.engine.request_cancel(job.id)
-    assert job.context.engine.save_checkpoint(job.claim, "step:charge", "")
+    assert save_checkpoint(job.context.engine, job.claim, "step:charge", "")
 
     {"retry": lambda: job.retry(delay=0), "release": job.release, "crash": lambda: clock.advance(31)}[ending]()
     assert queue.claim_one().attempts == 1

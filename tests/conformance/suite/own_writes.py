@@ -13,6 +13,7 @@ import rota
 from rota.model.checkpoints import PARENT_HEADER
 from rota.model.rows import Settlement
 from rota.testing.clock import ManualClock
+from support.checkpoints import save_checkpoint
 
 CHILD = {"headers": {PARENT_HEADER: "1"}, "max_attempts": 2}
 
@@ -142,7 +143,7 @@ def test_transaction_sees_its_own_checkpoint(sync_store: rota.Store, clock: Manu
 
     with sync_store.transaction() as tx:
         engine = sync_store.session.scope(tx, False).bind(job.queue.context.engine)
-        assert engine.save_checkpoint(job.lease.claim, "step:charge", "1")
+        assert save_checkpoint(engine, job.lease.claim, "step:charge", "1")
         assert job.call("retry", tx)
         assert job.call("replace", tx) == ("another job" if max_attempts == 1 else "refused")
 

@@ -11,6 +11,7 @@ from conformance.suite.fixtures import claimed
 from rota.model.rows import Claim, OutputRow, Settlement
 from rota.testing.clock import ManualClock
 from rota.utils.units import SECOND
+from support.checkpoints import save_checkpoint
 from support.sample_queue import LATER, SOON, SampleQueue, control_queue
 
 
@@ -19,7 +20,7 @@ def check_leases_are_refused(sample: SampleQueue, claims: list[Claim]) -> None:
     engine = sample.engine
     for claim in claims:
         assert engine.settle([Settlement(claim, "ack")]) == [False], claim.payload
-        assert not engine.save_checkpoint(claim, "step:a", "2"), claim.payload
+        assert not save_checkpoint(engine, claim, "step:a", "2"), claim.payload
     for outcome, options in {
         "ack": {"result": "1"},
         "retry": {"delay": SECOND, "error": "late", "pause": "queue"},

@@ -11,6 +11,7 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
+from support.checkpoints import save_checkpoint
 from support.postgres import is_blocking
 from support.wait import WAIT_TIMEOUT, until
 
@@ -43,7 +44,7 @@ def test_lease_is_checked_after_waiting_for_the_job(store: Any, in_thread: Calla
     job = queue.claim_one()
 
     def save() -> bool:
-        return queue.context.engine.save_checkpoint(job.claim, "step:a", "1")
+        return save_checkpoint(queue.context.engine, job.claim, "step:a", "1")
 
     with store.transaction() as tx:
         assert job.release(tx=tx)

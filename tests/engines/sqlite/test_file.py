@@ -13,6 +13,7 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
+from support.checkpoints import save_checkpoint
 from support.sqlite import OpenStore, connect, count_jobs_externally
 
 
@@ -157,7 +158,7 @@ def test_a_claim_from_before_a_restore_settles_nothing(queue: Any, path: Path, c
     assert (stale.id, stale.claim.token) == (current.id, current.claim.token)
 
     assert [stale.heartbeat(), stale.retry(), stale.ack()] == [False] * 3
-    assert not queue.context.engine.save_checkpoint(stale.claim, "step:a", "1")
+    assert not save_checkpoint(queue.context.engine, stale.claim, "step:a", "1")
     assert current.ack()
 
 

@@ -527,7 +527,7 @@ def test_the_first_delivery_of_a_plain_child_reads_no_checkpoints(app: rota.App,
     calls = Faults(jobs.store).calls
     app.task(name="parent")(lambda: current_job().gather("all", [child.item(1)])).enqueue()
 
-    assert [(app.drain_one(), calls["checkpoints"]) for _ in range(2)] == [(True, 1)] * 2
+    assert [(app.drain_one(), calls["checkpoints"]) for _ in range(2)] == [(True, 0)] * 2
 
 
 @MEMORY

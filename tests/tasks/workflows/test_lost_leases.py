@@ -106,11 +106,13 @@ def test_no_handler_is_entered(worker: Worker, cause: type[BaseException]) -> No
 
 def test_an_outage_is_no_longer_waited_out(worker: Worker) -> None:
     faults = Faults(worker.store)
-    faults.fails["save_checkpoint"] = lambda _: rota.EngineUnavailable("down") if worker.stall_once() else None
+    faults.fails["save_checkpoints"] = lambda args: (
+        rota.EngineUnavailable("down") if args[0][0].name == "step:charge" and worker.stall_once() else None
+    )
 
     def flow() -> None:
         current_job().step("charge", int)
 
     worker.run(flow)
 
-    assert faults.calls["save_checkpoint"] == 2  # One for each delivery.
+    assert faults.calls["save_checkpoints"] == 3  # The start, and the step of each delivery.

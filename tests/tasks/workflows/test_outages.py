@@ -27,18 +27,29 @@ def test_a_short_outage_does_not_end_the_run(
     app: rota.App, faults: Faults, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
 ) -> None:
     monkeypatch.setattr(storage, "RETRY_INTERVAL", 0)
-    for operation in ("checkpoints", "signal", "checkpoint_values", "save_checkpoint"):
+    monkeypatch.setattr("rota.tasks.workflows.cancellation.MAX_ANSWER_AGE", -1)
+
+    @app.task
+    def flow() -> int:
+        current_job().sleep("none", 0)
+        return current_job().step("count", int, "7")
+
+    result = flow.enqueue()
+    result.send(rota.Signal("too large for a claim", str), "x" * 20_000)
+    operations = "checkpoints", "signal", "checkpoint_values", "save_checkpoints"
+    for operation in operations:
         faults.fail_times(operation, 2, error("down"))
-    result = app.task(name="flow", keep_done=60)(lambda: current_job().step("count", int, "7")).enqueue()
+    faults.calls.clear()
 
     assert (app.drain(), result.get(0)) == (1, 7)
+    assert min(faults.calls[operation] for operation in operations) > 2
 
 
 def test_a_long_outage_defers_the_job_without_flooding_the_store(
     app: rota.App, faults: Faults, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(storage, "RETRY_SECONDS", storage.RETRY_INTERVAL / 2)
-    faults.fail_times("save_checkpoint", 3, rota.EngineUnavailable("down"))
+    faults.fail_saves(3, rota.EngineUnavailable("down"))
     result = app.task(name="flow", keep_done=60)(lambda: current_job().step("count", int)).enqueue()
     app.drain()
 
@@ -97,7 +108,7 @@ def test_no_parallel_step_starts_once_a_value_could_not_be_stored(app: rota.App,
         current_job().parallel({name: partial(call, name) for name in ("flaky", "unstored", "next")}, limit=1)
 
     result = flow.enqueue()
-    faults.fail_times("save_checkpoint", 1, rota.EngineFull("full"))
+    faults.fail_saves(1, rota.EngineFull("full"))
     app.drain(raises=False)
 
     assert (calls, result.record().attempts) == (["flaky", "unstored"], 0)

@@ -24,6 +24,7 @@ import rota
 from rota import current_job
 from rota.model.rows import Settlement
 from rota.utils.units import HOUR
+from support.checkpoints import save_checkpoint
 from support.faults import Faults
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import is_empty
@@ -186,7 +187,7 @@ def test_a_racing_signal_is_never_lost(store: rota.Store, rival: str) -> None:
             queue = random.choice(queues)
             queue.enqueue("x", group=random.choice([None, "a"]))
             job = queue.claim_one()
-            job.context.engine.save_checkpoint(job.claim, "until:sleep:a", "signal:go")
+            save_checkpoint(job.context.engine, job.claim, "until:sleep:a", "signal:go")
             signal, redrive = partial(send, queue, job.id), partial(queue.redrive, [job.id])
             if rival == "wait":
                 assert all(race(signal, partial(wait, job)))

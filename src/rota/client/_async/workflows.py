@@ -190,11 +190,15 @@ async def clean_up(context: QueueContext) -> None:
         raised = await runtime.call(engine, queue.checkpoints, orphans, "cancelled:gather:") if rows else []
         # A gather raises `Cancelled` only once its children have ended, so any that are unfinished have been redriven.
         ended = {(row.job_id, row.name.replace("cancelled:gather:", "children:", 1)) for row in raised}
+        batches = {
+            batch: (row.job_id, row.name) in ended for row in rows for batch in Children.decode(row.value).batches
+        }
+        purged = await _purge_plain_children(context.session, batches)
         names = {
             batch.queue
-            for row in rows
-            for batch in Children.decode(row.value).batches
-            if await _delete_children(context.session, batch, only_done=(row.job_id, row.name) in ended)
+            for batch, only_done in batches.items()
+            if (rest := batch.size - purged.get(batch, 0))
+            and await _delete_children(context.session, batch._replace(size=rest), only_done=only_done)
         }
         # A busy queue gains orphans all the time, so go on to its next page only if this one was crowded.
         is_crowded = len(page) >= _CROWDED_PAGE
@@ -204,6 +208,27 @@ async def clean_up(context: QueueContext) -> None:
         # finds the descendants through these checkpoints. If the page is crowded, the checkpoints go first instead,
         # since they would otherwise fill the next page and hide the remaining orphans.
         stack += [*below, own] if is_crowded else [own, *below]
+
+
+async def _purge_plain_children(session: Session, batches: Iterable[ChildBatch]) -> dict[ChildBatch, int]:
+    """Delete the done members without checkpoints, many batches at a time, and count them. Usually that is all."""
+    chunks: defaultdict[str, list[list[ChildBatch]]] = defaultdict(list)
+    room: Counter[str] = Counter()
+    for batch in batches:
+        if batch.size > rules.CHUNK_SIZE:
+            continue
+        if batch.size > room[batch.queue] or not chunks[batch.queue]:
+            chunks[batch.queue].append([])
+            room[batch.queue] = rules.CHUNK_SIZE
+        chunks[batch.queue][-1].append(batch)
+        room[batch.queue] -= batch.size
+    counts: dict[ChildBatch, int] = {}
+    for name, queue_chunks in chunks.items():
+        purge = session.engine.queue(name, {}).purge_children
+        for chunk in queue_chunks:
+            purged = await runtime.call(session.engine, purge, [batch.id for batch in chunk])
+            counts.update(zip(chunk, purged, strict=True))
+    return counts
 
 
 async def _delete_children(session: Session, batch: ChildBatch, *, only_done: bool) -> bool:

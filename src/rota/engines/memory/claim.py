@@ -11,8 +11,11 @@ from rota.engines.memory.models import Group, Job, LastClaim, SortKey
 from rota.engines.memory.settle import dead_letter
 from rota.engines.memory.state import QueueState, StoreState
 from rota.model import rules
+from rota.model.checkpoints import MAX_CLAIMED_BYTES, MAX_CLAIMED_NAMES
 from rota.model.rows import Claim, ClaimRequest, ClaimResult, JobRow, NextDue
+from rota.serialization.codecs import to_json
 from rota.utils import forks
+from rota.utils.validation import utf8_size
 
 
 def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimResult:
@@ -88,9 +91,17 @@ def _lease(queue: QueueState, job: Job, token: int, worker_id: str, visibility: 
         keep_done=job.options.keep_done,
         has_lost_lease=job.has_lost_lease,
         is_redelivered=is_redelivered,
+        checkpoints=_encode_checkpoints(queue, job) if job.id in queue.checkpoints else "{}",
     )
     queue.reindex(job)
     return job.claim
+
+
+def _encode_checkpoints(queue: QueueState, job: Job) -> str | None:
+    values = {name: row.value for name, row in queue.checkpoints[job.id].items() if name < rules.OUTPUT_PREFIX}
+    if len(values) > MAX_CLAIMED_NAMES or sum(map(utf8_size, values.values())) > MAX_CLAIMED_BYTES:
+        return None
+    return to_json(values)
 
 
 def peek(store: StoreState, queue: QueueState, n: int) -> list[JobRow]:

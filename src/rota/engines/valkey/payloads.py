@@ -12,7 +12,7 @@ from typing import Any
 
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.keyspace import Keyspace
-from rota.engines.valkey.records import decode_claim, decode_ref
+from rota.engines.valkey.records import decode_claim, decode_ref, decode_text
 from rota.engines.valkey.settle import encode_partition
 from rota.errors import RotaError
 from rota.model.rows import Claim, Settlement
@@ -23,7 +23,12 @@ LARGE_PAYLOAD_BYTES = 8 * 1024
 
 
 def attach(
-    keyspace: Keyspace, prefix: str, records: list[bytes], payloads: list[Any], last_errors: list[Any]
+    keyspace: Keyspace,
+    prefix: str,
+    records: list[bytes],
+    payloads: list[Any],
+    last_errors: list[Any],
+    checkpoints: dict[int, bytes | None],
 ) -> Steps[list[Claim]]:
     """Decode the jobs that a claim has leased, and read their payloads if it left them out."""
     if not records:
@@ -41,6 +46,8 @@ def attach(
         # deleted after its claim.
         if (payload := payloads.pop()) is not None:
             claims.append(decode_claim(record, payload, last_error))
+    if checkpoints:
+        return [claim._replace(checkpoints=decode_text(checkpoints.get(claim.id, b"{}"))) for claim in claims]
     return claims
 
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Mapping
 
 from rota.model.checkpoints import MAX_BYTES, UNTIL_PREFIX, label
-from rota.model.rows import CheckpointRow
 from rota.tasks.workflows.definitions import UsageError
 
 
@@ -31,11 +30,11 @@ class Progress:
         self._size = 0
         self._lock = threading.Lock()
 
-    def record_loaded(self, rows: Iterable[CheckpointRow]) -> None:
+    def record_loaded(self, values: Mapping[str, str]) -> None:
         """Add checkpoints that were read from the store."""
         with self._lock:
-            for row in rows:
-                self.stored.setdefault(row.name, row.value)
+            for key, value in values.items():
+                self.stored.setdefault(key, value)
             self._size = sum(_counted_size(key, value) for key, value in self.stored.items())
 
     def check_size(self, key: str, value: str) -> None:

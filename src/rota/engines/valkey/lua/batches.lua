@@ -160,6 +160,21 @@ function api.start_batch(queue, request)
     return {'ok', id}
 end
 
+-- Deletes the members of these batches that are done and have no checkpoints, and returns each batch's count.
+-- Request: ids
+function api.purge_children(queue, request)
+    return util.map(request.ids, function(id)
+        local count = 0
+        for _, job in ipairs(batches.load_members(queue, {id = id})) do
+            if job.state == DONE and not job.has_checkpoints then
+                lifecycle.delete(queue, job)
+                count = count + 1
+            end
+        end
+        return count
+    end)
+end
+
 -- Returns batches, newest first.
 -- Request: max_id?, limit
 function api.list_batches(_, request)

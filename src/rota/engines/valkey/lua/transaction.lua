@@ -2,7 +2,8 @@
 -- Every request here also has "transaction", the transaction's ID.
 
 -- Validates leases and locks their jobs. Returns the time, and for each lease {the name of its lock, whether it is the
--- job's last attempt}, or false if it is lost. With "strict", nothing is locked unless all leases are valid.
+-- job's last attempt, whether it has a cancel request}, or false if it is lost. With "strict", nothing is locked unless
+-- all leases are valid.
 -- Request: ids, tokens, deadlines (for each lease, the result of its renewal in this transaction, or false), strict,
 -- is_renewal
 function api.lock_leases(queue, request)
@@ -17,7 +18,7 @@ function api.lock_leases(queue, request)
         end
     end
     return {now, util.map(leased, function(job)
-        return job and {locks.lock_job(queue, job), jobs.attempts_left(job) <= 0}
+        return job and {locks.lock_job(queue, job), jobs.attempts_left(job) <= 0, checkpoints.has_cancel_request(queue, job)}
     end)}
 end
 
