@@ -106,6 +106,7 @@ class Producers:
         # A few jobs need heartbeats to survive, a few fail once, and a few always fail.
         seconds = rng.choices([0, short, 1.5 * LEASE], [10, 9, 1])[0]
         failures = rng.choices([0, 1, 3], [16, 3, 1])[0]
+        group = rng.choice("abc")
         new_task = self._newer_app.by_name(f"new-in-{self.release}", keep_done=KEEP)
         new_argument = self._newer_app.by_name("new_argument", keep_done=KEEP)
         return [
@@ -113,7 +114,10 @@ class Producers:
             lambda: enqueue("async", workload.work_async, seconds=seconds),
             lambda: enqueue("processes", workload.work_in_process, seconds=short),
             lambda: enqueue("follow-ups", workload.chain),
-            lambda: enqueue("ordered", work, group=rng.choice("abc"), seconds=short, failures=failures),
+            lambda: (
+                enqueue("ordered", workload.work_without_result, group=group, seconds=short / 4)
+                and enqueue("ordered", work, group=group, seconds=short, failures=failures)
+            ),
             lambda: enqueue("concurrency-limit", work, seconds=3 * short),
             lambda: enqueue("rate-limit", work),
             lambda: enqueue("transactions", workload.book),

@@ -10,13 +10,15 @@ import signal
 import time
 from collections.abc import Iterator
 from typing import Annotated, Any
+from unittest.mock import patch
 
 from pydantic import Field
 
 import rota
-from faults.history import Event, report
+from faults.history import PIPE_VARIABLE, Event, report
 from rota.tasks.workflows.definitions import Suspended
 from rota.worker.errors import IncompatiblePayload
+from rota.worker.poller import Poller
 
 LEASE = 4
 MAX_RUNNING = 2
@@ -54,6 +56,9 @@ logger.propagate = False
 app = rota.App(task_defaults={"backoff": 0.5, "keep_done": KEEP})
 for name, options in QUEUES.items():
     app.queue(name, visibility=LEASE, **options)
+if os.environ.get(PIPE_VARIABLE):
+    # Only a worker that has counted no others exchanges acks for claims, but its count can be out of date.
+    patch.object(Poller, "is_alone", lambda poller, queue: queue == "ordered").start()
 
 
 class PlannedError(Exception):
@@ -103,6 +108,12 @@ def work(key: str, seconds: float = 0, failures: int = 0) -> str:
     if rota.current_job().attempts <= failures:
         raise PlannedError(key)
     return key
+
+
+@app.task(queue="ordered")
+def work_without_result(key: str, seconds: float) -> None:
+    """Its ack can be part of an exchange."""
+    time.sleep(seconds)
 
 
 @app.task(queue="async")

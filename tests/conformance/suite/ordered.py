@@ -8,6 +8,8 @@ import pytest
 
 from conformance.suite.fixtures import claimed, drain
 from rota import JobSpec
+from rota.model.rows import Claim, ClaimRequest, NewJob
+from rota.model.rules import DEFAULT_JOB_OPTIONS
 from rota.testing.clock import ManualClock
 
 
@@ -200,3 +202,25 @@ def test_a_replacement_without_a_delay_keeps_its_place(queue: Any, clock: Manual
 
     clock.advance(1)
     assert drain(queue) == order
+
+
+@pytest.mark.parametrize("options", [{"ordered": True}, {"transport": True}], ids=["queue", "transport"])
+def test_an_exchange_acks_and_then_claims(store: Any, clock: ManualClock, options: dict[str, Any]) -> None:
+    """The model compares random exchanges with a settlement and a claim. Contract: L2, L5, L8."""
+    engine = store.session.engine.queue("orders", options)
+    engine.enqueue([NewJob(f'"{name}"', DEFAULT_JOB_OPTIONS, group=name[0]) for name in ("a1", "b1", "a2", "b2", "a3")])
+    request = ClaimRequest("worker", 5)
+
+    def exchange(*acks: Claim) -> tuple[list[Any], list[Claim]]:
+        clock.advance(1)
+        states, result = engine.exchange(acks, request)
+        return list(states), result.claims + (engine.claim(request).claims if result.is_unfinished else [])
+
+    a1, b1 = engine.claim(request).claims
+    states, (a2, b2) = exchange(b1, a1)
+    assert (states, a2.payload, b2.payload) == (["done", "done"], '"a2"', '"b2"')
+    assert exchange(a1) == ([False], [])
+    states, (a3,) = exchange(a2, b2, a2)
+    assert (states, a3.payload, a3.attempts) == (["done", "done", False], '"a3"', 1)
+    assert [(group.name, group.jobs, group.running) for group in engine.groups(10, None)] == [("a", 1, 1)]
+    assert exchange(a3) == (["done"], [])

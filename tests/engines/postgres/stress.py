@@ -43,6 +43,9 @@ UNION ALL SELECT 'over the limit: ' || group_key FROM per_group WHERE heads + ru
 UNION ALL SELECT 'stranded: ' || group_key FROM per_group
     WHERE blocked > 0 AND heads = 0 AND (running < max_running) IS NOT FALSE
         AND group_key NOT IN (SELECT group_key FROM rota.dirty_groups)
+UNION ALL SELECT 'wrong size: ' || group_key FROM (
+    SELECT group_key, size FROM rota.groups UNION ALL SELECT group_key, size_change FROM rota.dirty_groups
+    UNION ALL SELECT group_key, -1 FROM rota.jobs) sizes GROUP BY group_key HAVING sum(size) <> 0
 UNION ALL SELECT 'outside every scan range: ' || stage FROM entries
     WHERE NOT EXISTS (SELECT FROM ranges WHERE kind = stage AND sort_key BETWEEN low AND high)
 """
@@ -62,7 +65,10 @@ class Run(NamedTuple):
 
 @dataclass
 class StressTest:
-    """A workload. `transactions` is the fraction of transactional settlements, and `kills` terminates connections."""
+    """A workload. `kills` terminates connections.
+
+    `transactions` and `exchanges` are the fractions of the settlements that are transactional, or that also claim.
+    """
 
     options: dict[str, Any]
     groups: int = 8
@@ -73,6 +79,7 @@ class StressTest:
     abandon_rate: float = 0.0
     transactions: float = 0.0
     kills: bool = False
+    exchanges: float = 0.0
     seed: int = 0
     stored: dict[int, tuple[str, float, float]] = field(default_factory=dict, init=False)
     runs: list[Run] = field(default_factory=list, init=False)
@@ -145,11 +152,13 @@ class StressTest:
     def _work(self, engine: Engine, number: int, stopping: threading.Event) -> None:
         rng = random.Random(f"{self.seed} work {number}")
         queue = engine.queue(QUEUE, {})
-        idle_since = time.monotonic()
+        idle_since = exchanged_at = time.monotonic()
+        successors: list[Claim] = []
         while self._publishing or time.monotonic() - idle_since < 2 + self.visibility * (self.visibility < 10):
-            requested = time.monotonic()
+            requested = exchanged_at if successors else time.monotonic()
+            request = ClaimRequest(f"worker {number}", rng.randint(1, self.batch))
             try:
-                claims = queue.claim(ClaimRequest(f"worker {number}", rng.randint(1, self.batch))).claims
+                claims, successors = successors or queue.claim(request).claims, []
             except (EngineBusy, EngineUnavailable, OutcomeUnknown):
                 # If the claim did commit, its leases will expire.
                 continue
@@ -162,7 +171,17 @@ class StressTest:
             if rng.random() < 0.02:
                 time.sleep(rng.random() * 0.02)
             ended, outcome = time.monotonic(), "abandoned"
-            if rng.random() >= self.abandon_rate:
+            if rng.random() < self.exchanges:
+                exchanged_at, outcome = time.monotonic(), "unknown"
+                with contextlib.suppress(EngineBusy, EngineUnavailable, OutcomeUnknown):
+                    states, result = queue.exchange(claims, request._replace(n=self.batch))
+                    successors = result.claims
+                    # A skipped job was only locked for a moment, and a worker would try it again.
+                    skipped = [
+                        Settlement(each, "ack") for each, state in zip(claims, states, strict=True) if state is None
+                    ]
+                    outcome = "ack" if False not in [*states, *queue.settle(skipped)] else "lost"
+            elif rng.random() >= self.abandon_rate:
                 outcome = self._settle(engine, claims, rng)
             for claim in claims:
                 expired = requested + claim.visibility / 1e6

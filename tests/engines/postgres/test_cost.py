@@ -302,6 +302,36 @@ def test_claim_skips_the_earlier_expired_leases_of_its_group(engine: Any, clock:
     assert 0 < cost(engine, redeliver, INDEX_ENTRIES + " WHERE indexrelname = 'jobs_overtaken'", 50) < 5
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("long_transaction")
+def test_hand_overs_skip_their_dead_rows(engine: Any) -> None:
+    """Contract: C8."""
+    queue = engine.queue("mail", {"ordered": True})
+    queue.enqueue([JOB._replace(group="busy")] * 500)
+    held = claim(queue)
+
+    def cycle() -> None:
+        held[:] = queue.exchange(held, ClaimRequest("worker", 1))[1].claims
+        assert held
+
+    fresh = cost(engine, cycle, INDEX_ENTRIES, 50)
+    for _ in range(300):
+        cycle()
+
+    assert cost(engine, cycle, INDEX_ENTRIES, 50) < fresh + 50
+
+
+def test_a_hand_over_writes_each_job_once(engine: Any) -> None:
+    queue = engine.queue("mail", {"ordered": True})
+    queue.enqueue([JOB._replace(group=f"group {number % 10}") for number in range(50)])
+    held = claim(queue, 10)
+
+    def cycle() -> None:
+        held[:] = queue.exchange(held, ClaimRequest("worker", 10))[1].claims
+
+    assert cost(engine, cycle, "SELECT n_tup_upd FROM pg_stat_user_tables WHERE relname = 'jobs'", 4) == 10
+
+
 def test_empty_groups_are_deleted_without_a_sweep(engine: Any, clock: ManualClock, postgres_url: str) -> None:
     """Contract: L8."""
     queue = engine.queue("events", {"transport": True})

@@ -15,6 +15,10 @@ STRESS_TESTS = {
         {"max_running_per_group": 3}, groups=5, outcomes=ALL_OUTCOMES, abandon_rate=0.05, visibility=1
     ),
     "ordered": StressTest({"ordered": True}, outcomes=ALL_OUTCOMES, transactions=0.2),
+    "ordered, exchanges": StressTest({"ordered": True}, groups=4, outcomes=ALL_OUTCOMES, exchanges=0.9),
+    "ordered, exchanges, killed connections": StressTest(
+        {"ordered": True}, groups=4, visibility=1, exchanges=0.9, kills=True
+    ),
     "transport": StressTest({"transport": True}, outcomes=("ack", "ack", "retry"), transactions=0.2),
     "three per group, killed connections": StressTest({"max_running_per_group": 3}, visibility=1, kills=True),
 }

@@ -52,6 +52,7 @@ WAYS = (
     "async",
     "decorated async",
     "process",
+    "ordered",
     "drain",
     "async drain",
     "batch",
@@ -77,6 +78,8 @@ def can_run(program: Mapping[str, Any], way: str) -> bool:
     """Return whether the contract lets a program run this way."""
     if way == ONE_ERROR:
         return raises_several(program)
+    if way == "ordered":  # A worker does not exchange in a queue with a rate, which `spend` needs.
+        return not program["spend"]
     if "batch" in way:
         return not any(program[name] for name in ("ack", "step", "progress", "emit", "spend"))
     return way != "drain" or program["ending"] != "time out"

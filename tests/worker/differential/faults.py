@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import patch
 
 from rota.tasks import swallowed
-from rota.worker import decisions, handlers, policy
+from rota.worker import decisions, exchanger, handlers, policy
 from rota.worker.executors.child import ChildJob
 from rota.worker.microbatch import MicrobatchHandler
 
@@ -60,6 +60,10 @@ def group_is_judged_as_a_whole() -> None:
     patch.object(decisions, "_is_listed", return_value=True).start()
 
 
+def exchange_drops_progress() -> None:
+    patch.object(exchanger, "unsaved_progress", return_value=None).start()
+
+
 FAULTS = {
     fault.__name__: fault
     for fault in (
@@ -71,5 +75,6 @@ FAULTS = {
         sync_middleware_blocks_the_loop,
         named_retry_counts_as_swallowed,
         group_is_judged_as_a_whole,
+        exchange_drops_progress,
     )
 }

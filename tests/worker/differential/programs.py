@@ -278,6 +278,7 @@ OPTIONS = {
 }
 app = rota.App("sqlite:///tasks.db?durability=normal", task_defaults=OPTIONS)
 instrument(app, "default")
+app.queue("ordered", ordered=True)
 
 
 @app.task(processes=True)

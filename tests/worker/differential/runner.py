@@ -39,6 +39,9 @@ def enqueue(key: str, way: str, *, times_out: bool) -> tuple[rota.Queue, int]:
     options: dict[str, Any] = {"name": key, "timeout": TIMEOUT if times_out else None}
     if way == "process":
         task = programs.in_process_with_timeout if times_out else programs.in_process
+    elif way == "ordered":
+        task = app.task(queue="ordered", **options)(programs.run).using(group=key)
+        return app.store.queue("ordered"), task.enqueue(key).id
     elif "batch" in way:
         task = app.microbatch(size=2, wait=0.1, queue="batches", **options)(FUNCTIONS[way])
         task.enqueue(NEIGHBOUR)
@@ -92,6 +95,7 @@ def main() -> None:
     jobs |= enqueue_all([way for way in (*factors.WAYS, factors.ONE_ERROR) if "drain" not in way])
     # A micro-batch call cannot see its timeout, so it hangs for good. `test_microbatch.py` covers the wait for it.
     patch("rota.worker.microbatch.policy", MAX_OVERRUN=0).start()
+    patch("rota.worker.poller.Poller.is_alone", return_value=True).start()  # Short jobs can beat the first count.
     for each in (app, *django_apps):
         each.run(burst=True, signals=False)
 

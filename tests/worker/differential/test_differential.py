@@ -194,6 +194,7 @@ def test_every_pair_of_factors_agrees(tmp_path: Path, number: int) -> None:
         ("sync_middleware_blocks_the_loop", {}, "batch", "ran on the event loop"),
         ("named_retry_counts_as_swallowed", {"catches_retry": True}, "process", "the job is dead"),
         ("group_is_judged_as_a_whole", {"ending": "raise", "several_errors": True}, "async", "attempts is 2, but 1"),
+        ("exchange_drops_progress", {"ending": "return None", "progress": True}, "ordered", "progress is"),
     ],
 )
 def test_faults_are_caught(tmp_path: Path, fault: str, program: Choice, way: str, finding: str) -> None:

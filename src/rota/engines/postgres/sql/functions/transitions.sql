@@ -90,8 +90,8 @@ BEGIN
     SELECT count(*), array_agg(DISTINCT batch) FILTER (WHERE is_sentinel) INTO v_count, v_batches FROM deleted;
     PERFORM _check_batch(p_now, batch, p_in_transaction) FROM unnest(v_batches) AS batch;
     PERFORM _notify_waiters(p_ids);
-    IF NOT p_in_transaction THEN
-        PERFORM _compact_ranges_after_delete(p_queue, v_count);
+    IF NOT p_in_transaction AND _is_large_delete(v_count) THEN
+        PERFORM _compact_ranges(p_queue);
     END IF;
     RETURN v_count;
 END $$;
