@@ -6,7 +6,9 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from rota import AsyncStore, DeadLetterFilter
+from rota.admin._async.failures import search_failures
 from rota.client.conversions import QueueError
+from rota.client.options import ALL, dead_filter
 from rota.records import ErrorGroup
 
 _MAX_GROUPS_PER_QUEUE = 100
@@ -29,11 +31,14 @@ async def load_errors(
     retrying: bool = False,
     limit: int,
 ) -> ErrorReport:
-    """Group the dead or the retrying jobs of several queues by error, largest group first."""
+    """Group the dead or the retrying jobs of several queues by error, largest group first. Text matches in any case."""
     groups: list[tuple[str, ErrorGroup]] = []
     capped = False
     for queue in queues:
-        failures = await store.queue(queue).failures(where, retrying=retrying, limit=_MAX_GROUPS_PER_QUEUE)
+        if where is None or where.error is ALL:
+            failures = await store.queue(queue).failures(where, retrying=retrying, limit=_MAX_GROUPS_PER_QUEUE)
+        else:
+            failures = await search_failures(store.queue(queue).context, dead_filter(where), retrying=retrying)
         groups += [(queue, group) for group in failures]
         capped |= len(failures) == _MAX_GROUPS_PER_QUEUE or any(group.capped for group in failures)
     groups.sort(key=lambda pair: -pair[1].count)

@@ -18,6 +18,9 @@ from rota.model.checkpoints import ChildBatch, Children
 from rota.model.rows import JobFilter, JobRow
 from rota.utils import units
 
+_SAMPLE_SIZE = 200
+_MAX_SAMPLES = 50
+
 Reach = Literal["delete", "cancel"]
 """How a change is passed on to a workflow's descendants."""
 
@@ -54,6 +57,20 @@ def select(queue: QueueContext, selection: Selection, ids: list[int] | None) -> 
                 return
     if chunk:
         yield chunk
+
+
+def page(queue: QueueContext, selection: Selection, limit: int, after: int | None, newest_first: bool) -> paging.Page:
+    """Return up to `limit` selected jobs for a list, at a cost that does not grow with the queue."""
+    where = selection.engine_filter
+    if where == selection.where:
+        return paging.page(queue, where, limit, after, newest_first)
+    found: list[JobRow] = []
+    for _ in range(_MAX_SAMPLES):
+        jobs, after = paging.sample(queue, where, _SAMPLE_SIZE, after, newest_first)
+        found += filter(selection.accepts, jobs)
+        if len(jobs) < _SAMPLE_SIZE or after is None or len(found) > limit:
+            break
+    return paging.Page([queue.record(job) for job in found[:limit]], found[limit - 1].id if found[limit:] else after)
 
 
 def existing(session: Session, jobs: Iterable[tuple[str, int]]) -> set[int]:

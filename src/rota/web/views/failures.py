@@ -23,7 +23,7 @@ _SAMPLE_SIZE = 10
 async def failure_list(context: Context) -> Page:
     """List the errors of retrying and dead jobs, most frequent first."""
     store, queue = context.store, context.name("queue")
-    where = DeadLetterFilter(**given(error=context.text("error"), since=context.failed_since))
+    where = DeadLetterFilter(**given(error=context.error_text, since=context.failed_since))
     load = partial(_load_reports, store, queue, where)
     is_cacheable = queue is None and where.error is ALL
     retrying, dead = await (context.cached(("failures", context.text("since")), load) if is_cacheable else load())
@@ -32,8 +32,7 @@ async def failure_list(context: Context) -> Page:
         "dead": dead,
         "queues": await store.queues(),
         "is_filtered": queue is not None or where != DeadLetterFilter(),
-        "can_run_now": context.filters_only_by("queue", "error"),
-        "can_change_dead": context.filters_only_by("queue", "error", "since"),
+        "can_change": context.filters_only_by("queue", "error", "since"),
         "allowed": await context.allowed("redrive", "purge", "run-now"),
     }
     return Page("failures.html", "Failures", values, auto_refresh=where.error is ALL)
@@ -66,7 +65,7 @@ async def redrive(context: Context) -> Page:
         raise HTTPException(400, "Invalid URL: cause is required.")
     # A refresh keeps the cut-off, so that the count cannot grow under the user's pointer.
     as_of = context.text("as_of") or repr(context.now)
-    fields = {"queue": queue.name, "cause": cause, "error": context.text("error"), "since": context.text("since")}
+    fields = {"queue": queue.name, "cause": cause, "error": context.error_text, "since": context.text("since")}
     try:
         form = redrive_form(context, Form((name, value or "") for name, value in {**fields, "as_of": as_of}.items()))
     except ValueError as error:

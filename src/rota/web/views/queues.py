@@ -38,6 +38,7 @@ async def group_list(context: Context) -> Page:
     values = {
         "queue": name,
         "paused": paused,
+        "allowed": await context.allowed("pause", "resume"),
         "groups": groups[:PAGE_SIZE],
         "cursor": groups[PAGE_SIZE - 1].name if len(groups) > PAGE_SIZE else None,
     }

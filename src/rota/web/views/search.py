@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 from starlette.responses import RedirectResponse, Response
 
-from rota.client import options
+from rota.admin.selection import Selection
 from rota.records import SearchResult
 from rota.web.context import Context, Page
 from rota.web.payloads import Redactor
@@ -32,6 +33,9 @@ async def search(context: Context) -> Page | Response:
     """
     text = (context.name("q") or "").strip()
     matches = [_match(context, text, result) for result in await context.store.search(text)] if text else []
+    # Pages print IDs as "#113".
+    if (number := re.fullmatch(r"#\s*([0-9]{1,18})", text)) and (job := await context.store.get_job(int(number[1]))):
+        matches.insert(0, _match(context, text, SearchResult(job.queue, job.id)))
     queues = await context.store.queues()
     if text in queues:
         matches.insert(0, Match(f"Queue {text}", text, context.url("/queues/detail", queue=text)))
@@ -50,7 +54,7 @@ async def search(context: Context) -> Page | Response:
 
 async def _search_arguments(context: Context, queues: list[str], text: str) -> tuple[list[Row], dict[str, int | None]]:
     """Return the matches, newest first, and a cursor for each queue that was not searched to its end."""
-    filters, redactor = {"where": options.job_filter(None), "newest_first": True}, Redactor(context.dashboard.redactors)
+    filters, redactor = {"selection": Selection(None), "newest_first": True}, Redactor(context.dashboard.redactors)
     rows: list[Row] = []
     unfinished: dict[str, int | None] = {}
     for index, name in enumerate(queues):

@@ -1,0 +1,42 @@
+"""Searching for errors in any case, which engines cannot do."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from rota.admin._async import selecting
+from rota.admin.selection import Selection, died_at
+from rota.client import conversions
+from rota.client.context import QueueContext
+from rota.model import rules
+from rota.model.rows import ErrorGroupRow, JobFilter
+from rota.records import ErrorGroup
+from rota.utils.tracebacks import error_cause
+
+
+async def search_failures(queue: QueueContext, where: JobFilter, *, retrying: bool) -> list[ErrorGroup]:
+    """Like `Queue.failures`, but read the jobs themselves, until `rules.COUNT_LIMIT` of them have matched."""
+    selection = Selection(queue.name, where, ignore_case=True)
+    filters = [where._replace(state="pending", waiting="retrying"), where._replace(state="processing")]
+    times: dict[str, list[int]] = {}
+    latest: dict[str, tuple[int, int, str]] = {}
+    is_capped = False
+    for part in filters if retrying else [where]:
+        async for jobs in selecting.select(queue, replace(selection, where=part), None):
+            for job in jobs:
+                if job.state == "processing" and job.attempts < 2:  # Its first attempt has not failed yet.
+                    continue
+                at, error = (
+                    rules.latest_failure(job) if retrying else (died_at(job), job.last_error or job.reason or "")
+                )
+                cause = job.cause or error_cause(error)
+                times.setdefault(cause, []).append(at)
+                latest[cause] = max(latest.get(cause, (0, 0, "")), (at, job.id, error))
+            if is_capped := sum(map(len, times.values())) >= rules.COUNT_LIMIT:
+                break
+    now, groups = queue.session.engine.now(), []
+    for cause, failed_at in times.items():
+        minutes = rules.count_minutes(failed_at, now, capped=False)
+        row = ErrorGroupRow(cause, len(failed_at), is_capped, min(failed_at), *latest[cause], minutes)
+        groups.append(conversions.error_group(row, retrying=retrying))
+    return sorted(groups, key=lambda group: (-group.count, group.cause))
