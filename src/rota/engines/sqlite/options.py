@@ -37,8 +37,7 @@ class QueueHandle:
             # After the first write, a different value comes from `configure` and wins. A missing one was rolled back.
             options = {name: value for name, value in options.items() if name not in stored}
         if options:
-            rules.merge_options(self.name, _without_defaults(stored), options)
-            configure(db, read_queue(db, self.name), options)
+            configure(db, read_queue(db, self.name), rules.merge_options(self.name, _without_defaults(stored), options))
 
 
 def read_queue(db: Database, name: str) -> StoredQueue:
