@@ -7,9 +7,11 @@ members that no task needs. A marked job is neither: it waits for a worker that 
 from __future__ import annotations
 
 import functools
+import json
+from typing import Any
 
 from rota.model.job_spec import JobSpec
-from rota.serialization.codecs import decode_headers, to_json
+from rota.serialization.codecs import Encoded, decode_headers, to_json
 from rota.utils.generics import T_co
 
 TASK_HEADER = "rota-task"
@@ -17,9 +19,23 @@ TASK_HEADER = "rota-task"
 
 
 class TaskCall(JobSpec[T_co]):
-    """A job spec that is stored with the mark."""
+    """A job spec that is stored with the mark.
 
-    __slots__ = ()
+    Its payload may be given as `Encoded` text. That is stored as it is, unless someone reads `payload`, and so gets the
+    chance to change it.
+    """
+
+    __slots__ = ("given_payload",)
+
+    @property
+    def payload(self) -> Any:
+        if type(self.given_payload) is Encoded:
+            self.given_payload = json.loads(self.given_payload.text)
+        return self.given_payload
+
+    @payload.setter
+    def payload(self, value: Any) -> None:
+        self.given_payload: Any = value
 
 
 def encode_marked_headers(headers: dict[str, str] | None, name: str) -> str:

@@ -100,6 +100,12 @@ class Unencoded(NamedTuple):
     value: Any
 
 
+class Encoded(NamedTuple):
+    """JSON text that needs no further check, apart from its size."""
+
+    text: str
+
+
 def budget_for(codec: Codec | None, limit: int) -> Budget:
     """Return the budget of the values that a store's codec will get. The application's own codec may compress."""
     return Budget(limit, may_shrink=codec is not None and type(codec) is not JsonCodec)
@@ -120,7 +126,12 @@ def to_text(codec: Codec, obj: Any, limit: int) -> str:
         raise PayloadError(f"{type(codec).__name__}.encode must return a str, got {type(text).__name__}")
     if "\0" in text or not is_utf8(text):
         raise PayloadError(f"{type(codec).__name__}.encode returned NUL or a lone surrogate, which cannot be stored")
-    size = len(text.encode())
+    return check_size(text, limit)
+
+
+def check_size(text: str, limit: int) -> str:
+    """Return stored text, unless it has more than `limit` bytes."""
+    size = len(text) if text.isascii() else len(text.encode())
     if size > limit:
         raise too_large(f"the encoded payload is {size} bytes", limit)
     return text

@@ -55,10 +55,9 @@ def _check_items(sent: Sequence[Any], received: Sequence[Any], unions: Unions, p
             check_unchanged(before, after, unions, (*path, index))
 
 
-def is_same_flat_dict(sent: Any, received: Any) -> bool:
-    """Return whether both are the same dict of scalars. Most results are, and need no `check_unchanged`."""
-    are_dicts = type(sent) is type(received) is dict
-    return are_dicts and SCALARS.issuperset(map(type, (*sent, *sent.values()))) and sent == received
+def is_flat_dict(value: Any) -> bool:
+    """Return whether a value is a dict of scalars. Most results are, and `==` compares them as `check_unchanged` does."""
+    return type(value) is dict and SCALARS.issuperset(map(type, (*value, *value.values())))
 
 
 def _check_keys(sent: Iterable[Any], received: Iterable[Any], unions: Unions, path: Path) -> None:

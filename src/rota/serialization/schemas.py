@@ -28,7 +28,7 @@ _DATE_TYPES = {
 }
 
 
-def build(annotation: Any, *, tagged: bool) -> Any:
+def build(annotation: Any) -> Any:
     """Return the schema with which values of a type are stored. Raise TypeError if they cannot be."""
     if (get_origin(annotation) or annotation) in (Callable, type):
         raise TypeError("functions and classes cannot be stored: pass a name instead")
@@ -46,8 +46,19 @@ def build(annotation: Any, *, tagged: bool) -> Any:
     except (pydantic.PydanticUserError, pydantic.PydanticUndefinedAnnotation) as error:
         raise TypeError(f"{type_name(annotation)} cannot be stored: {error.message}") from error
     _check_no_tables(schema)
-    schema = _rewrite(_rewrite(schema, _iterable_as_list), _fail_fast)
-    return _rewrite(schema, _add_tags) if tagged else schema
+    return _rewrite(_rewrite(schema, _iterable_as_list), _fail_fast)
+
+
+def with_tags(schema: Any) -> Any:
+    """Return a schema that tags the values which this one has no type for. Without any, return the schema itself."""
+    tagging = []
+
+    def add_tags(node: dict[str, Any]) -> Any:
+        tagging.append(replacement := _add_tags(node))
+        return replacement
+
+    rewritten = _rewrite(schema, add_tags)
+    return rewritten if any(tagging) else schema
 
 
 def type_name(annotation: Any) -> str:

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Literal
 
 from rota.model.job_spec import JobSpec
+from rota.model.task_calls import TaskCall
 from rota.utils.decorators import check_not_exiting_early
 from rota.utils.threads import call_elsewhere
 
@@ -59,7 +60,8 @@ async def arun_enqueue_hooks(hooks: Sequence[Hook], spec: JobSpec[Any]) -> JobSp
 
 
 def _with_own_headers(spec: JobSpec[Any]) -> JobSpec[Any]:
-    return dataclasses.replace(spec, headers=dict(spec.headers or {}))
+    payload = spec.given_payload if isinstance(spec, TaskCall) else spec.payload
+    return dataclasses.replace(spec, payload=payload, headers=dict(spec.headers or {}))
 
 
 def _run_to_completion(awaitable: Awaitable[Any]) -> None:

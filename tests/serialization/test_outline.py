@@ -1,0 +1,111 @@
+"""Values that the encoder accepts by their outline alone."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import sys
+from decimal import Decimal
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pydantic
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import rota
+from rota.serialization.nested import ValidationError
+from rota.serialization.outline import Outline
+from rota.serialization.typed import Serializer
+
+
+class Line(pydantic.BaseModel):
+    sku: str
+    cents: int = 0
+    details: Any = None
+
+
+@dataclasses.dataclass
+class Box:
+    sku: str
+    details: Any = None
+
+
+ZONES = st.sampled_from([None, datetime.UTC, ZoneInfo("Europe/Oslo")])
+SCALARS = st.one_of(
+    st.none(),
+    st.booleans(),
+    st.integers(-2, 2),
+    st.floats(),
+    st.sampled_from(["a", "__uuid__", '"__', "\ud800", "é", b"a", Decimal("1.0"), datetime.date(2030, 1, 1)]),
+    st.datetimes(timezones=ZONES),
+    st.times(timezones=ZONES),
+)
+KEYS = st.sampled_from(["a", "sku", "__date__", "__unset__", "__other", 1, "1"])
+VALUES = st.recursive(
+    SCALARS,
+    lambda parts: st.one_of(
+        st.lists(parts, max_size=3),
+        st.tuples(parts),
+        st.dictionaries(KEYS, parts, max_size=2),
+        st.builds(Box, st.just("a"), parts),
+        st.builds(Line, sku=st.just("a"), details=parts),
+    ),
+    max_leaves=6,
+)
+TYPES = [Any, list[Any], list[dict], list[Line], list[Box], list[Line | Box], list[tuple[Any]], list[list[float]]]
+SERIALIZERS = [Serializer(annotation) for annotation in TYPES]
+
+
+def outcome(serializer, value):
+    try:
+        return serializer.encode(value)
+    except (ValidationError, rota.PayloadError) as error:
+        return repr(error)
+
+
+@given(st.lists(VALUES, max_size=2))
+def test_an_outline_changes_neither_the_text_nor_the_error(value):
+    for serializer in SERIALIZERS:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Outline, "of", lambda value: None)
+            expected = outcome(serializer, value)
+
+        assert outcome(serializer, value) == expected
+
+
+@pytest.mark.parametrize(
+    ("annotation", "make"), [(list[dict], dict), (Any, dict), (list[Line], Line), (list[Box], Box)], ids=str
+)
+def test_records_are_not_walked_one_by_one(annotation, make):
+    app, calls = rota.App("memory://"), []
+
+    def price(lines): ...
+
+    price.__annotations__["lines"] = annotation
+    task = app.task(price)
+    app.on_enqueue(lambda spec: spec.headers.update(request="1"))
+    lines = [make(sku=str(number), details=["a", {"b": 1.5}]) for number in range(1000)]
+    task.enqueue(lines)
+
+    sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame.f_code.co_name))
+    try:
+        task.enqueue(lines)
+    finally:
+        sys.setprofile(None)
+
+    assert len([name for name in calls if name != "<genexpr>"]) < 300
+
+
+def test_a_change_to_an_items_payload_is_stored():
+    app = rota.App("memory://")
+
+    @app.task
+    def price(lines: list[int]) -> None: ...
+
+    item = price.item([1])
+    item.payload["lines"].append(2)
+    app.enqueue_many([item])
+
+    assert app.store.queue("default").peek()[0].payload == {"lines": [1, 2]}
