@@ -56,7 +56,7 @@ def _check_items(sent: Sequence[Any], received: Sequence[Any], unions: Unions, p
 
 
 def is_flat_dict(value: Any) -> bool:
-    """Return whether a value is a dict of scalars. Most results are, and `==` compares them as `check_unchanged` does."""
+    """Return whether a value is a dict of scalars. Most results are, and `==` can stand in for `check_unchanged`."""
     return type(value) is dict and SCALARS.issuperset(map(type, (*value, *value.values())))
 
 
