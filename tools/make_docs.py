@@ -12,8 +12,9 @@ from typing import Any
 
 import click
 
+from rota.cli.commands import SECTIONS
 from rota.cli.errors import EXIT_CODE_HELP
-from rota.cli.main import SECTIONS
+from rota.cli.main import cli
 
 ROOT = Path(__file__).resolve().parent.parent
 _REGION = re.compile(r"(<!-- generated: (?P<name>[\w-]+) -->\n).*?(<!-- end: (?P=name) -->)", re.DOTALL)
@@ -30,8 +31,8 @@ def commands() -> str:
     blocks = []
     for title, members in SECTIONS.items():
         blocks.append(f"## {title}")
-        for command in members:
-            blocks += _describe_command(f"rota {command.name}", command)
+        for name in members:
+            blocks += _describe_command(f"rota {name}", cli.commands[name])
     return "\n\n".join(blocks)
 
 

@@ -1,4 +1,4 @@
-"""The `rota` command line. To add a command, define it in `commands/` and list it in `main.SECTIONS`."""
+"""The `rota` command line. To add a command, define it in `commands/` and list it in `commands.SECTIONS`."""
 
 from rota.cli.main import main
 

@@ -7,11 +7,10 @@ members that no task needs. A marked job is neither: it waits for a worker that 
 from __future__ import annotations
 
 import functools
-import json
 from typing import Any
 
 from rota.model.job_spec import JobSpec
-from rota.serialization.codecs import Encoded, decode_headers, to_json
+from rota.serialization.codecs import as_data, decode_headers, to_json
 from rota.utils.generics import T_co
 
 TASK_HEADER = "rota-task"
@@ -29,13 +28,12 @@ class TaskCall(JobSpec[T_co]):
 
     @property
     def payload(self) -> Any:
-        if type(self.given_payload) is Encoded:
-            self.given_payload = json.loads(self.given_payload.text)
+        self.given_payload: Any = as_data(self.given_payload)
         return self.given_payload
 
     @payload.setter
     def payload(self, value: Any) -> None:
-        self.given_payload: Any = value
+        self.given_payload = value
 
 
 def encode_marked_headers(headers: dict[str, str] | None, name: str) -> str:

@@ -106,6 +106,11 @@ class Encoded(NamedTuple):
     text: str
 
 
+def as_data(payload: Any) -> Any:
+    """Parse a payload if it is `Encoded`."""
+    return json.loads(payload.text) if type(payload) is Encoded else payload
+
+
 def budget_for(codec: Codec | None, limit: int) -> Budget:
     """Return the budget of the values that a store's codec will get. The application's own codec may compress."""
     return Budget(limit, may_shrink=codec is not None and type(codec) is not JsonCodec)

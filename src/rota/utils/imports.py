@@ -1,4 +1,4 @@
-"""Lets an import be repeated after a signal handler has interrupted it.
+"""Late imports, and repeating one after a signal handler has interrupted it.
 
 Drivers are imported on first use, so a timeout around a process's first call can strike in the middle of one. Python
 then forgets the package, but keeps the submodules that it had finished. The next import finds those already loaded, and
@@ -12,8 +12,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
+from typing import Any
 
 
 @contextmanager
@@ -48,3 +50,18 @@ class _AdoptingLoader(SourceFileLoader):
             if package == module.__name__:
                 setattr(module, attribute, submodule)
         super().exec_module(module)
+
+
+class LazyModule:
+    """Stands in for a module, and imports it when one of its names is first used.
+
+    `importlib.util.LazyLoader` is not thread-safe before Python 3.12.3.
+    """
+
+    def __init__(self, name: str) -> None:
+        self.__name__ = name
+
+    def __getattr__(self, name: str) -> Any:
+        module = import_module(self.__name__)
+        self.__dict__ = vars(module)  # Later lookups need no call.
+        return getattr(module, name)
