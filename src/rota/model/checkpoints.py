@@ -178,6 +178,16 @@ def is_wait_over(wait: str, get: Callable[[str], str | None]) -> bool:
     return any(get(name) is not None for name in (wait, get(UNTIL_PREFIX + wait)) if name)
 
 
+def has_failed(state: str, attempts: int) -> bool:
+    """Return whether a job is dead or waits for a retry, which is when one of its signals can be replaced."""
+    return state == "dead" or (state == "pending" and attempts > 0)
+
+
+def describe_mismatch(key: str) -> str:
+    """Return how the error starts when a job cannot read a checkpoint. Operators' tools look for this text."""
+    return f"the stored value of {label(key)} does not match its annotation"
+
+
 def label(key: str) -> str:
     """Return a checkpoint's name for messages, such as `step 'charge'`."""
     kind, _, name = key.partition(":")

@@ -10,9 +10,13 @@ from typing import Any, Protocol
 from rota.admin._async.actions import Action
 from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused
 from rota.admin.selection import Scope
+from rota.client._async import runtime
+from rota.client.context import QueueContext
 from rota.client.stores import AsyncStore
 from rota.errors import PayloadError
+from rota.model import checkpoints
 from rota.records import JobRecord, Step
+from rota.serialization.codecs import to_text
 from rota.utils.commands import Command
 
 
@@ -50,7 +54,10 @@ class Signal(Action):
     async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
         job, steps = await _load(store, self.queue, self.job_id)
         awaited = [step.awaited_signal for step in steps if step.awaited_signal]
-        if job.state == "done" or any(_has_ended(step, self.name) for step in steps):
+        if _has_failed_to_read(job, self.name):
+            summary = f"replace the value of {self.name!r} for job {job.id}"
+            notes = ["The job failed to read the value that it was sent."]
+        elif job.state == "done" or any(_has_ended(step, self.name) for step in steps):
             raise _not_waiting(job.id, self.name)
         elif self.name not in awaited and (awaited or not steps) and not self.early:
             # A plain job that accepts a signal counts as a workflow, so that cancelling no longer deletes it.
@@ -69,8 +76,12 @@ class Signal(Action):
     async def apply(self, store: AsyncStore, plan: Plan) -> Outcome:
         queue, value = store.queue(self.queue), self._parse()
         job, steps = await _load(store, self.queue, self.job_id)
+        is_replacement = _has_failed_to_read(job, self.name)
         try:
-            is_stored = await queue.signal(job.id, self.name, value)
+            if is_replacement:
+                is_stored = await _replace(queue.context, job.id, self.name, value)
+            else:
+                is_stored = await queue.signal(job.id, self.name, value)
         except PayloadError as error:
             raise Refused(f"the value cannot be stored: {error}") from None
         if not is_stored:
@@ -78,7 +89,9 @@ class Signal(Action):
 
         message, advice = f"Sent {self.name!r} to job {job.id}.", []
         awaited = [step.awaited_signal for step in steps if step.awaited_signal]
-        if awaited and self.name not in awaited:
+        if is_replacement:
+            message = f"Replaced the value of {self.name!r} for job {job.id}."
+        elif awaited and self.name not in awaited:
             message += f" It is still waiting for the signal {awaited[-1]!r}."
         if job.state == "dead":
             text = f"job {job.id} is dead, and reads the value only once it is retried"
@@ -124,6 +137,22 @@ async def _load(store: AsyncStore, queue: str, job_id: int) -> tuple[JobRecord, 
     if job is None:
         raise Missing(f"job {job_id} has finished, or does not exist")
     return job, await store.queue(queue).steps(job_id)
+
+
+def _has_failed_to_read(job: JobRecord, signal: str) -> bool:
+    """Return whether the job's last attempt ended because a signal's value has the wrong type."""
+    has_failed = checkpoints.has_failed(job.state, job.attempts) and not job.worker_lost
+    return has_failed and checkpoints.describe_mismatch(f"signal:{signal}") in (job.last_error or "")
+
+
+async def _replace(queue: QueueContext, job_id: int, signal: str, value: Any) -> bool:
+    """Replace a signal's value, unless the job has started another attempt in the meantime."""
+    session, key = queue.session, f"signal:{signal}"
+    text = to_text(session.checkpoint_codec, value, session.max_payload_bytes)
+    (old,) = await runtime.call(session.engine, queue.engine.checkpoint_values, job_id, [key])
+    if old is not None and old.startswith(checkpoints.LATE):  # It still counts as sent after the cancel request.
+        text = checkpoints.LATE + text
+    return await runtime.call(session.autocommit().runner, queue.engine.replace_signal, job_id, key, text)
 
 
 def _has_ended(step: Step, signal: str) -> bool:

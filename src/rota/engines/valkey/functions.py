@@ -25,7 +25,7 @@ logger = logging.getLogger("rota.valkey")
 DENY_OOM = frozenset({"enqueue", "start_batch", "replace_schedule", "fire_schedule", "commit", "load"})
 # These fail unless the replicas confirm them. If a failover loses any other write, work is repeated but none is lost.
 CONFIRMED = frozenset(
-    {"enqueue", "start_batch", "signal", "commit", "confirm"}
+    {"enqueue", "start_batch", "signal", "replace_signal", "commit", "confirm"}
     | {"set_options", "define_limit", "replace_schedule", "pause", "resume", "run_now", "redrive"}
     | {"cancel", "request_cancel", "cancel_children", "cancel_batch", "purge"}
     | {"load", "advance_sequence", "clear_queue", "clear_store"}
