@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.model.rows import Outcome, OutputRow, Settlement
+from rota.model.rows import ClaimRequest, Outcome, OutputRow, Settlement
 from rota.model.rules import CHUNK_SIZE
 from rota.testing import ManualClock
 from support.checkpoints import save_checkpoint
@@ -372,3 +372,22 @@ def test_refused_ack_does_not_hold_the_group(
         with pytest.raises(rota.LeaseLost):
             events.ack(lease, tx=tx)
         assert outside(events.claim).event == "first"
+
+
+@pytest.mark.parametrize("locked", ["the acked job", "its successor"])
+def test_an_exchange_neither_waits_for_a_locked_job_nor_overtakes_it(
+    store: rota.Store, outside: Callable[..., Any], locked: str
+) -> None:
+    """Contract: L5, Q7."""
+    queue = store.queue("mail", ordered=True)
+    ids = queue.enqueue_many(rota.JobSpec(name, group=name[0]) for name in ("a1", "b1", "a2", "b2", "a3"))
+    acks = [job.claim for job in queue.claim_batch("worker", 2)]
+
+    with store.transaction() as tx:
+        assert queue.request_cancel(ids[0 if locked == "the acked job" else 2], tx=tx)
+        states, result = outside(queue.context.engine.exchange, acks, ClaimRequest("worker", 5))
+        assert list(states) == [None if locked == "the acked job" else "done", "done"]
+        assert [claim.payload for claim in result.claims] == ['"b2"']
+        tx.rollback()
+
+    assert [job.payload for job in queue.claim_batch("worker", 5)] == ([] if locked == "the acked job" else ["a2"])

@@ -3,8 +3,9 @@
 A group's next job can only start once the previous one's ack has committed. So an ordered queue moves in rounds, and
 an ack, a wake-up and a claim for each round cost far more than short jobs do. An exchange makes that one call.
 
-A worker only exchanges while it is alone in its queue. In a fleet, the gap between an ack and the next claim is how
-freed groups reach a worker that has room, and one claim collects the groups that several acks have freed.
+A worker only exchanges while it is alone in its queue. In a fleet, one claim collects the groups that several acks have
+freed. Tying a claim to every ack makes more and smaller ones, and on PostgreSQL those that lose the race for the
+queue's group lock come back empty, and have to be repeated.
 """
 
 from __future__ import annotations
