@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
@@ -219,6 +220,25 @@ def test_jobs_are_paginated(queue: Any) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_pages_of_dense_sparse_and_clustered_groups_are_complete(queue: Any, newest_first: bool) -> None:
+    """Engines choose an index by how many of the next jobs match. Contract: Q14."""
+    rng = random.Random(newest_first)
+    groups = rng.choices(["dense", "sparse", "rare"], [90, 9, 1], k=900)
+    groups[300:300] = ["clustered"] * 250
+    ids = queue.enqueue_many(JobSpec(0, group=group, priority=rng.randrange(2)) for group in groups)
+
+    for group in set(groups):
+        found, after = [], None
+        while not found or after is not None:
+            arguments = JobFilter(group=group), rng.choice([1, 3, 40]), after, newest_first
+            rows, after = queue.context.engine.list_jobs(*arguments)
+            found += [row.id for row in rows]
+        assert found == sorted(
+            (id for id, each in zip(ids, groups, strict=True) if each == group), reverse=newest_first
+        )
+
+
 def test_pagination_reaches_a_rare_job(large_queue: Any) -> None:
     """Task names are not indexed, so a page may be empty. Contract: Q14."""
     ids = large_queue.enqueue_many([1] * 20_000 + [JobSpec(2, name="rare")])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from functools import partial
 from statistics import median
 from typing import Any
 
@@ -203,6 +204,15 @@ def test_inspecting_a_group_does_not_read_all_its_jobs(engine: Any) -> None:
 
     assert cost(engine, lambda: queue.groups(10, None), INDEX_ENTRIES, 1) < 1_500
     assert cost(engine, lambda: queue.explain_input(None, "ada"), INDEX_ENTRIES, 1) < 1_500
+
+
+def test_a_page_of_a_group_does_not_read_all_its_jobs(engine: Any) -> None:
+    """Contract: Q14."""
+    queue = engine.queue("mail", {})
+    ids = [result.id for result in queue.enqueue([JOB._replace(group=group) for group in ["ada", "bob"] * 3_000])]
+
+    for after in (None, ids[3_000]):
+        assert cost(engine, partial(queue.list_jobs, JobFilter(group="ada"), 20, after), INDEX_ENTRIES, 1) < 400
 
 
 def test_throttled_groups_cost_nothing_while_they_wait(engine: Any) -> None:

@@ -119,3 +119,15 @@ def test_an_enqueue_publishes_only_if_workers_may_be_idle(valkey_server: Server,
     assert queue.claim_one(min_priority=5) is None
     assert enqueue_publishes()
     assert not enqueue_publishes()
+
+
+def test_a_page_of_a_group_does_not_read_all_its_jobs(valkey_server: Server, store: rota.Store) -> None:
+    """Contract: Q14."""
+    queue = store.queue("mail")
+    queue.enqueue_many(JobSpec(0, group=group) for group in ["ada", "bob"] * 3_000)
+    before = count_commands(valkey_server, rb"zrangebylex")
+
+    assert len(queue.jobs(group="ada", limit=10)) == 10
+
+    # Two reads of each index in ID order, and none of the group's own.
+    assert count_commands(valkey_server, rb"zrangebylex") - before == 6

@@ -98,7 +98,7 @@ class ServerEngine(Engine):
         if len(calls) == 1 or not all(isinstance(method, BoundOperation) for method, _ in calls):
             return call_each(calls)
         steps = gather([method.steps(*arguments) for method, arguments in calls])
-        results = attempt(self.executor.run, steps, read_only=False)
+        results = attempt(self.executor.run, steps, read_only=all(method.read_only for method, _ in calls))
         return [results] * len(calls) if isinstance(results, Exception) else results
 
     def subscribe(self, channel: str) -> Subscription:

@@ -41,6 +41,7 @@ FINISHED_CONDITIONS = {
     "error": "(instr(last_error, :error) OR instr(cause, :error))",
 }
 
+LIVE_BY_ID = "rota_jobs INDEXED BY rota_jobs_queue WHERE queue_id = :queue_id"
 IS_DEAD = "queue_id = :queue_id AND cause IS NOT NULL"
 DEAD_BY_TIME = f"rota_finished_jobs INDEXED BY rota_dead_time WHERE {IS_DEAD}"
 DEAD_IN_GROUP = f"rota_finished_jobs INDEXED BY rota_dead_group WHERE {IS_DEAD} AND group_name = :group"
@@ -53,6 +54,12 @@ class _Scan(NamedTuple):
     """A table and a WHERE clause that an index can answer."""
     condition: str
     """The full filter, checked row by row."""
+
+
+class _Page(NamedTuple):
+    order: str
+    """The condition on the ID, and the ORDER BY clause."""
+    size: int
 
 
 def list_jobs(
@@ -79,7 +86,7 @@ def find_ids(
     page = "id < :after ORDER BY id DESC" if newest_first else "id > :after ORDER BY id"
     job_ids: list[int] = []
     stops: list[int] = []  # The last ID examined by each scan that ran out of budget.
-    for source, condition in _plan_scans(db, where, params):
+    for source, condition in _plan_scans(db, where, params, _Page(page, min(limit, rules.CHUNK_SIZE))):
         matches = db.column(
             f"""SELECT id FROM (SELECT id, {condition} AS is_match FROM {source} AND {page} LIMIT {rules.SEARCH_LIMIT})
             WHERE is_match LIMIT :limit + 1""",
@@ -96,21 +103,21 @@ def find_ids(
     return job_ids[:limit], job_ids[limit - 1] if len(job_ids) > limit else cursor
 
 
-def _plan_scans(db: Database, where: JobFilter, params: Params) -> Iterator[_Scan]:
+def _plan_scans(db: Database, where: JobFilter, params: Params, page: _Page) -> Iterator[_Scan]:
     if where.state in (None, "pending", "processing"):
-        yield _Scan(_live_source(db, where, params), _condition(where, LIVE_CONDITIONS))
+        yield _Scan(_live_source(db, where, params, page), _condition(where, LIVE_CONDITIONS))
     for state in ("done", "dead"):
         if where.state in (None, state):
             yield _Scan(_finished_source(db, where, params, state), _condition(where, FINISHED_CONDITIONS))
 
 
-def _live_source(db: Database, where: JobFilter, params: Params) -> str:
+def _live_source(db: Database, where: JobFilter, params: Params, page: _Page) -> str:
     if where.ids is not None:
         return f"rota_jobs NOT INDEXED WHERE id IN {IDS}"
     if where.state == "processing":
         return f"rota_jobs WHERE id IN (SELECT id FROM {LEASED_JOBS} UNION ALL SELECT id FROM {EXPIRED_LEASES})"
     in_group = f"rota_jobs INDEXED BY rota_jobs_group WHERE {LIVE_CONDITIONS['group']}"
-    if where.group is not None and _is_sortable(db, in_group, params):
+    if where.group is not None and not _is_dense(db, in_group, params, page) and _is_sortable(db, in_group, params):
         return in_group
     if where.batch is not None:
         return "rota_jobs INDEXED BY rota_jobs_batch WHERE batch_id = :batch"
@@ -119,7 +126,7 @@ def _live_source(db: Database, where: JobFilter, params: Params) -> str:
     if where.waiting == "scheduled":
         return """rota_jobs INDEXED BY rota_jobs_scheduled
             WHERE queue_id = :queue_id AND run_at > enqueued_at AND attempts = 0"""
-    return "rota_jobs INDEXED BY rota_jobs_queue WHERE queue_id = :queue_id"
+    return LIVE_BY_ID
 
 
 def _finished_source(db: Database, where: JobFilter, params: Params, state: str) -> str:
@@ -136,6 +143,15 @@ def _finished_source(db: Database, where: JobFilter, params: Params, state: str)
         if where.cause is not None:
             return f"rota_finished_jobs INDEXED BY rota_dead_cause WHERE {IS_DEAD} AND cause = :cause"
     return f"rota_finished_jobs INDEXED BY rota_finished_state WHERE queue_id = :queue_id AND state = '{state}'"
+
+
+def _is_dense(db: Database, in_group: str, params: Params, page: _Page) -> bool:
+    """Return whether a short walk by ID finds a page of a large group, which then need not be sorted."""
+    probe = page.size * rules.PROBE_FACTOR
+    if db.count(in_group, probe, **params) < probe:
+        return False
+    walk = f"(SELECT group_id FROM {LIVE_BY_ID} AND {page.order} LIMIT {probe}) WHERE {LIVE_CONDITIONS['group']}"
+    return db.count(walk, page.size, **params) == page.size
 
 
 def _is_sortable(db: Database, source: str, params: Params) -> bool:

@@ -5,7 +5,11 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from rota.client import conversions
+from rota.engines.base.pipeline import raise_first
+from rota.engines.protocol import Calls, QueueEngine
 from rota.model import rules
+from rota.model.rows import StatsRow
+from rota.utils.threads import to_thread
 from rota.web.context import Context
 from rota.worker.observability.prometheus import CONTENT_TYPE, QueueCollector, exposition
 
@@ -13,12 +17,15 @@ from rota.worker.observability.prometheus import CONTENT_TYPE, QueueCollector, e
 async def queue_gauges(context: Context) -> Response:
     """Report every queue that has jobs, options or a worker."""
     store = context.store
-    stats, runnable = {}, {}
-    for queue in await store.overview():
-        engine = store.queue(queue.name).context.engine
-        row = await store.session.engine.call_async(engine.stats)
-        stats[queue.name] = conversions.queue_stats(row)
-        runnable[queue.name] = rules.runnable(row, await store.session.engine.call_async(engine.count_unblocked))
+    queues = {queue.name: store.queue(queue.name).context.engine for queue in await store.overview()}
+    reads = [_count(queue) for queue in queues.values()]
+    counts = raise_first(await to_thread(lambda: store.session.engine.pipeline(reads)))
+    stats = {name: conversions.queue_stats(row) for name, (row, _) in zip(queues, counts, strict=True)}
+    runnable = {name: rules.runnable(*count) for name, count in zip(queues, counts, strict=True)}
     live = [worker for worker in await store.workers() if not worker.lost]
     workers = {name: sum(name in worker.queues for worker in live) for name in stats}
     return Response(exposition(QueueCollector(stats, runnable, workers)), media_type=CONTENT_TYPE)
+
+
+def _count(queue: QueueEngine) -> Calls[tuple[StatsRow, int]]:
+    return (yield queue.stats, ()), (yield queue.count_unblocked, ())

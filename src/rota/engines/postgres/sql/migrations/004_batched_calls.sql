@@ -1,1 +1,1 @@
--- Only the functions change.
+DROP FUNCTION IF EXISTS _candidate_ids;
