@@ -12,6 +12,7 @@ import rota
 import rota.web
 from rota import JobSpec
 from rota.testing import ManualClock
+from support.dashboard import report
 from tasks import streaming_app
 
 from .conftest import Client
@@ -218,3 +219,15 @@ def test_the_list_opens_on_all_queues(client: Client, store: rota.Store, order: 
         seen += map(int, re.findall(r'<tr id="job-(\d+)"', html))
         after = re.findall(r'after=(\d+)">Next page', html)
     assert seen == sorted(ids, reverse=order == "newest")
+
+
+def test_a_jobs_page_explains_why_workers_release_it(store: rota.Store, client: Client) -> None:
+    app, queue = rota.App(store), store.queue("default")
+    app.task(name="greet")(lambda name: None)
+    unknown, unreadable = queue.enqueue({}, name="wave"), queue.enqueue({"nom": "Ada"}, name="greet")
+    app.run(burst=True)
+
+    assert "Workers cannot read this job's arguments." in client.text(f"/jobs/{unreadable}")
+    assert "f the task 'wave' is new, restart the workers" in client.text(f"/jobs/{unknown}")
+    report(store, "default", unknown=[("default", "wave")])
+    assert "Workers do not know the task wave." in client.text(f"/jobs/{unknown}")

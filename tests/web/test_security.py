@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 import time
 from collections.abc import Callable
@@ -9,7 +10,8 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from starlette.authentication import UnauthenticatedUser
+from starlette.authentication import BaseUser, UnauthenticatedUser
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import RedirectResponse
 from starlette.websockets import WebSocketDisconnect
@@ -67,6 +69,37 @@ def test_truthy_objects_do_not_grant_access(
     with pytest.raises(TypeError, match="authorize must return True or False"):
         client.submit("/actions/pause", **FORM)
     assert not is_paused(store)
+
+
+@pytest.mark.parametrize(("status", "headers"), [(401, {"WWW-Authenticate": "Basic"}), (303, {"Location": "/login"})])
+def test_authorize_can_ask_for_a_login(
+    make_client: Callable[..., Client], status: int, headers: dict[str, str]
+) -> None:
+    def authorize(request: Request, action: str) -> bool:
+        raise HTTPException(status, headers=headers)
+
+    response = make_client(authorize=authorize).get("/jobs", follow_redirects=False)
+
+    assert (response.status_code, {name: response.headers.get(name) for name in headers}) == (status, headers)
+
+
+def test_a_sync_authorize_stays_off_the_event_loop(make_client: Callable[..., Client]) -> None:
+    def authorize(request: Request, action: str) -> bool:
+        with pytest.raises(RuntimeError, match="no running event loop"):
+            asyncio.get_running_loop()
+        return True
+
+    assert make_client(authorize=authorize).get("/jobs").status_code == 200
+
+
+def test_a_user_without_a_name_is_audited_by_address(store: rota.Store) -> None:
+    dashboard = rota.web.app(store, authorize=lambda request, action: True)
+
+    async def site(scope: Any, receive: Any, send: Any) -> None:
+        await dashboard({**scope, "user": BaseUser()}, receive, send)
+
+    assert Client(site).submit("/actions/pause", **FORM).status_code == 303
+    assert [entry.who for entry in store.audit_log()] == ["127.0.0.1"]
 
 
 def test_authorize_is_called_for_each_action(make_client: Callable[..., Client], store: rota.Store) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
+from rota.model import checkpoints
 from rota.model.rows import JobRow
 from rota.records import JobRecord, Step
 from rota.utils import tracebacks
@@ -31,6 +32,18 @@ def state_label(job: JobRecord | JobRow, now: float) -> str:
         return "Retrying"
     # Not "Ready", because its group or a limit may be blocking it.
     return "Scheduled" if job.run_at > max(now, job.enqueued_at) else "Pending"
+
+
+def release_error(job: JobRecord) -> str | None:
+    """Return the error with which a worker released a job that it could not read. That is not a failed attempt."""
+    is_failure = any(failure.error == job.last_error for failure in job.failures)
+    return job.last_error if job.releases and job.state == "pending" and not is_failure else None
+
+
+def has_failed_to_read(job: JobRecord, signal: str) -> bool:
+    """Return whether a job's last attempt ended because a signal's value has the wrong type."""
+    has_failed = checkpoints.has_failed(job.state, job.attempts) and not job.worker_lost
+    return has_failed and checkpoints.describe_mismatch(f"signal:{signal}") in (job.last_error or "")
 
 
 def job_status(job: JobRecord, now: float, is_celery: bool = False, steps: Sequence[Step] = ()) -> Status:

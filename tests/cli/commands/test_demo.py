@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import signal
+import socket
 from contextlib import suppress
 from urllib.error import URLError
 from urllib.request import HTTPCookieProcessor, build_opener
@@ -48,11 +49,15 @@ def test_interrupted_demo_stops_its_workers(shell: Shell) -> None:
 
 @pytest.mark.long
 def test_dashboard_demo_runs_until_ctrl_c(shell: Shell) -> None:
-    demo = shell.start("demo", "--web")
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = str(taken.getsockname()[1])
+        assert "choose another --port" in shell.run("demo", "--web", "--port", port).err
+    demo = shell.start("demo", "--web", "--port", port)
     children = psutil.Process(demo.pid).children
     address = next(line.strip() for line in demo.stdout if line.startswith("http"))
     programs = [child.pid for child in children()]
     assert len(programs) == 3
+    assert f":{port}/" in address
     browser = build_opener(HTTPCookieProcessor())
 
     def loads() -> bool:

@@ -120,6 +120,18 @@ def test_the_apps_redaction_applies(
     assert "diagnosis" not in pages[0]
 
 
+def test_url_keeps_the_redaction_of_rota_app(pages: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    source = "import rota\napp = rota.App('postgresql://localhost/other', schema='own', redact=lambda job: 'withheld')"
+    (tmp_path / "ward.py").write_text(source)
+    monkeypatch.setenv("ROTA_APP", "ward")
+    with rota.open() as store:
+        store.queue("default").enqueue("diagnosis")
+
+    assert main(["web", "--port", "0", "--url", "sqlite:///rota.db"]) == ExitCode.OK
+    assert "withheld" in pages[0]
+    assert "diagnosis" not in pages[0]
+
+
 @pytest.mark.parametrize("is_broken", [False, True])
 def test_a_librarys_redaction_spares_the_apps_task_modules(is_broken: bool, pages: list[str], tmp_path: Path) -> None:
     host = f"host_{is_broken}"

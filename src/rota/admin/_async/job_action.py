@@ -54,8 +54,8 @@ class JobAction(Action):
         allowed = None if confirmed is None else confirmed.descendants.union(confirmed.ids())
         along: dict[int, str] = {}
         effects = Counter[str]()
-        async for queue, jobs in self._read(store, confirmed):
-            plan.left_out |= await self.leave_out(queue, jobs)
+        async for queue, jobs, left_out in self._read(store, confirmed):
+            plan.left_out |= left_out
             ids = sorted(job.id for job in jobs if job.id not in plan.left_out)
             found = await selecting.descendants(queue, ids, self.reach) if self.reach else {}
             for parent, children in found.items():
@@ -87,21 +87,22 @@ class JobAction(Action):
 
     async def _read(
         self, store: AsyncStore, confirmed: Scope | None
-    ) -> AsyncIterator[tuple[QueueContext, list[JobRow]]]:
-        """Yield the selected jobs. After a confirmation, yield only the confirmed ones that are as they were."""
+    ) -> AsyncIterator[tuple[QueueContext, list[JobRow], dict[int, str]]]:
+        """Yield the selected jobs in chunks, each with the reasons for those that are left out."""
         for name, ids in (await selecting.locate(store, self.selection)).items():
-            queue = QueueContext(store.session, name)
-            if confirmed is None:
-                async for jobs in selecting.select(queue, self.selection, ids):
-                    yield queue, jobs
-                continue
-            states = {id: state for (other, state), ids in confirmed.jobs.items() if other == name for id in ids}
-            async for jobs in selecting.select(queue, self.selection, sorted(states.keys() & (ids or states))):
-                yield queue, [job for job in jobs if self._is_unchanged(job, states[job.id], confirmed)]
+            queue, scope = QueueContext(store.session, name), confirmed or Scope()
+            states = {id: state for (other, state), part in scope.jobs.items() if other == name for id in part}
+            if confirmed is not None and ids is None:
+                ids = sorted(states)
+            async for jobs in selecting.select(queue, self.selection, ids):
+                changed = [
+                    job.id for job in jobs if confirmed and self._has_changed(job, states.get(job.id), confirmed)
+                ]
+                yield queue, jobs, dict.fromkeys(changed, _CHANGED) | await self.leave_out(queue, jobs)
 
-    def _is_unchanged(self, job: JobRow, state: State, confirmed: Scope) -> bool:
+    def _has_changed(self, job: JobRow, state: State | None, confirmed: Scope) -> bool:
         is_equal = job.state == state or (job.state in self.equal_states and state in self.equal_states)
-        return is_equal and died_at(job) <= confirmed.last_death
+        return not is_equal or died_at(job) > confirmed.last_death
 
     def _describe(self, plan: Plan, descendants: Counter[str], effects: Counter[str]) -> None:
         states, tasks = plan.breakdown.states, plan.breakdown.tasks
@@ -122,12 +123,12 @@ class JobAction(Action):
             )
         plan.notes += describe_reasons("This leaves out", plan.left_out)
         if not plan.count:
-            plan.no_effect = self._no_match
+            plan.no_effect = "This would change no job." if self.selection.ids else self._no_match
 
     @property
     def _no_match(self) -> str:
         state = self.selection.state
-        return "Nothing was changed." if self.selection.ids else f"No {f'{state} jobs' if state else 'jobs'} match."
+        return f"No {f'{state} jobs' if state else 'jobs'} match."
 
     def describe(self, ids: Sequence[int]) -> str:
         """Return `jobs 1, 2` if the operator has named them, or else `2 dead jobs`."""
@@ -146,7 +147,7 @@ class JobAction(Action):
     ) -> Outcome:
         """Account for every job of a plan, given those that the store has changed."""
         skipped = plan.left_out | dict.fromkeys(set(plan.scope.ids()).difference(ids), _CHANGED)
-        sentences = [message if ids else self._no_match]
+        sentences = [message if ids else "Nothing was changed." if skipped else self._no_match]
         if descendants:
             verb = "cancelled" if self.reach == "cancel" else "deleted"
             sentences.append(f"Also {verb} {pluralize(len(descendants), 'child job')}.")

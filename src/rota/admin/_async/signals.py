@@ -10,6 +10,7 @@ from typing import Any, Protocol
 from rota.admin._async.actions import Action
 from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused
 from rota.admin.selection import Scope
+from rota.admin.status import has_failed_to_read
 from rota.client._async import runtime
 from rota.client.context import QueueContext
 from rota.client.stores import AsyncStore
@@ -54,7 +55,7 @@ class Signal(Action):
     async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
         job, steps = await _load(store, self.queue, self.job_id)
         awaited = [step.awaited_signal for step in steps if step.awaited_signal]
-        if _has_failed_to_read(job, self.name):
+        if has_failed_to_read(job, self.name):
             summary = f"replace the value of {self.name!r} for job {job.id}"
             notes = ["The job failed to read the value that it was sent."]
         elif job.state == "done" or any(_has_ended(step, self.name) for step in steps):
@@ -76,7 +77,7 @@ class Signal(Action):
     async def apply(self, store: AsyncStore, plan: Plan) -> Outcome:
         queue, value = store.queue(self.queue), self._parse()
         job, steps = await _load(store, self.queue, self.job_id)
-        is_replacement = _has_failed_to_read(job, self.name)
+        is_replacement = has_failed_to_read(job, self.name)
         try:
             if is_replacement:
                 is_stored = await _replace(queue.context, job.id, self.name, value)
@@ -137,12 +138,6 @@ async def _load(store: AsyncStore, queue: str, job_id: int) -> tuple[JobRecord, 
     if job is None:
         raise Missing(f"job {job_id} has finished, or does not exist")
     return job, await store.queue(queue).steps(job_id)
-
-
-def _has_failed_to_read(job: JobRecord, signal: str) -> bool:
-    """Return whether the job's last attempt ended because a signal's value has the wrong type."""
-    has_failed = checkpoints.has_failed(job.state, job.attempts) and not job.worker_lost
-    return has_failed and checkpoints.describe_mismatch(f"signal:{signal}") in (job.last_error or "")
 
 
 async def _replace(queue: QueueContext, job_id: int, signal: str, value: Any) -> bool:

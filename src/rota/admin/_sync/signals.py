@@ -11,6 +11,7 @@ from typing import Any, Protocol
 from rota.admin._sync.actions import Action
 from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused
 from rota.admin.selection import Scope
+from rota.admin.status import has_failed_to_read
 from rota.client._sync import runtime
 from rota.client.context import QueueContext
 from rota.client.stores import Store
@@ -55,7 +56,7 @@ class Signal(Action):
     def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
         job, steps = _load(store, self.queue, self.job_id)
         awaited = [step.awaited_signal for step in steps if step.awaited_signal]
-        if _has_failed_to_read(job, self.name):
+        if has_failed_to_read(job, self.name):
             summary = f"replace the value of {self.name!r} for job {job.id}"
             notes = ["The job failed to read the value that it was sent."]
         elif job.state == "done" or any(_has_ended(step, self.name) for step in steps):
@@ -77,7 +78,7 @@ class Signal(Action):
     def apply(self, store: Store, plan: Plan) -> Outcome:
         queue, value = store.queue(self.queue), self._parse()
         job, steps = _load(store, self.queue, self.job_id)
-        is_replacement = _has_failed_to_read(job, self.name)
+        is_replacement = has_failed_to_read(job, self.name)
         try:
             if is_replacement:
                 is_stored = _replace(queue.context, job.id, self.name, value)
@@ -138,12 +139,6 @@ def _load(store: Store, queue: str, job_id: int) -> tuple[JobRecord, list[Step]]
     if job is None:
         raise Missing(f"job {job_id} has finished, or does not exist")
     return job, store.queue(queue).steps(job_id)
-
-
-def _has_failed_to_read(job: JobRecord, signal: str) -> bool:
-    """Return whether the job's last attempt ended because a signal's value has the wrong type."""
-    has_failed = checkpoints.has_failed(job.state, job.attempts) and not job.worker_lost
-    return has_failed and checkpoints.describe_mismatch(f"signal:{signal}") in (job.last_error or "")
 
 
 def _replace(queue: QueueContext, job_id: int, signal: str, value: Any) -> bool:

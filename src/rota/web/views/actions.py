@@ -115,5 +115,7 @@ async def _confirmation_page(context: Context, form: Form, error: ValueError | N
         "return_to": origin(form.get("back")) or action_form.home,
         "is_allowed": await context.is_allowed(name),
     }
-    title = action_form.button if plan is None else f"{plan.summary[0].upper()}{plan.summary[1:]}?"
+    title = action_form.button
+    if plan is not None:
+        title = "Nothing to do" if plan.no_effect else f"{plan.summary[0].upper()}{plan.summary[1:]}?"
     return Page("confirm.html", title, values, auto_refresh=False, status=400 if error else 200)

@@ -1,0 +1,184 @@
+"""Random actions on random stores, whose jobs change between a plan and its confirmation."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import pytest
+
+import rota
+from rota.model.checkpoints import WAKE_TASK
+from rota.records import JobRecord
+from rota.testing import ManualClock
+
+from .conftest import Operator, Request
+
+QUEUES = ("a", "b")
+ERRORS = ("refused", "declined")
+HOUR = 3_600
+ROUNDS = 8
+
+Jobs = dict[int, JobRecord]
+
+
+class Case(NamedTuple):
+    request: Request
+    selects: Callable[[JobRecord], bool]
+    is_bulk: bool
+
+
+class World:
+    """A store, and everything but the operator that changes it."""
+
+    def __init__(self, store: rota.Store, clock: ManualClock, rng: random.Random) -> None:
+        self.store, self.clock, self.rng = store, clock, rng
+        self.running: list[Any] = []
+        self._start_workflows()
+        for _ in range(16):
+            self._enqueue()
+        self.change(20)
+
+    def _start_workflows(self) -> None:
+        app = rota.App(self.store)
+        child = app.task(name="child", queue="b")(lambda: 1)
+
+        @app.task(name="parent", queue="a")
+        def parent(ending: str) -> None:
+            job = rota.current_job()
+            job.gather("all", [child.item(), child.using(delay=HOUR if ending == "gather" else 0).item()])
+            if ending == "fail":
+                raise rota.Fail("declined")
+            job.sleep("nap", HOUR)
+
+        for ending in ("gather", "fail", "sleep"):
+            parent.enqueue(ending)
+        app.drain(raises=False)
+
+    def jobs(self) -> Jobs:
+        found = [job for name in QUEUES for job in self.store.queue(name).jobs(limit=1_000)]
+        return {job.id: job for job in found if job.name != WAKE_TASK}
+
+    def change(self, count: int = 8) -> None:
+        for _ in range(count):
+            self.rng.choice([self._enqueue, self._claim, self._claim, self._settle, self._settle, self._die_again])()
+        for name in QUEUES:
+            self.store.queue(name).sweep_expired()  # Or a purge would be the one to delete what workflows left behind.
+
+    def _enqueue(self) -> None:
+        pick = self.rng.choice
+        options = {"name": pick("xy"), "group": pick([None, "g", "h"]), "delay": pick([0, 0, 0, HOUR])}
+        self.store.queue(pick(QUEUES)).enqueue(1, keep_done=HOUR, max_attempts=9, **options)
+
+    def _claim(self) -> None:
+        self.running += self.store.queue(self.rng.choice(QUEUES)).claim_batch("w", 2, visibility=HOUR)
+
+    def _settle(self) -> None:
+        for job in [self.running.pop(0) for _ in self.running[:2]]:
+            error = self.rng.choice(ERRORS)
+            self.rng.choice([job.ack, lambda: job.fail(error), lambda: job.retry(error, delay=HOUR)])()  # noqa: B023
+
+    def _die_again(self) -> None:
+        queue = self.store.queue(self.rng.choice(QUEUES))
+        self.clock.advance(0.001)
+        if ids := [job.id for job in queue.dead_letters() if job.name != "parent"]:
+            queue.redrive([self.rng.choice(ids)])
+            for job in queue.claim_batch("w", 3):
+                job.fail(self.rng.choice(ERRORS))
+
+
+def random_case(world: World, jobs: Jobs) -> Case:
+    rng, now = world.rng, world.store.now()
+    action, queue = rng.choice(["purge", "purge", "redrive", "run-now", "cancel"]), rng.choice(QUEUES)
+    rules: list[Callable[[JobRecord], bool]] = [lambda job: job.queue == queue]
+    if action == "redrive":
+        rules.append(lambda job: job.state == "dead")
+    elif action == "run-now":
+        rules.append(lambda job: job.state == "pending" and job.run_at > now and not is_suspended(job))
+    elif action == "cancel":
+        rules.append(lambda job: job.state in ("pending", "processing"))
+
+    def selects(job: JobRecord) -> bool:
+        return all(rule(job) for rule in rules)
+
+    if action == "cancel" or rng.random() < 0.3:
+        # Cancelling a workflow need not change its record, so `test_actions.py` covers that.
+        known = [job.id for job in jobs.values() if action != "cancel" or job.name != "parent"]
+        ids = rng.sample([*known, 10**9], min(len(known) + 1, 9))
+        rules.append(lambda job: job.id in ids)
+        command = f"{action} {queue} {' '.join(map(str, ids))}"
+        return Case(Request(command, action, {"queue": queue, "id": ids}), selects, is_bulk=False)
+
+    states = {"purge": [None, "pending", "processing", "done", "dead"], "run-now": ["scheduled", "retrying"]}
+    state, group = rng.choice(states.get(action, ["dead"])), rng.choice([None, None, "g"])
+    error = rng.choice([None, "declined"]) if state in ("dead", "retrying") else None
+    rules.append(lambda job: group in (None, job.group) and (error is None or error in (job.last_error or "")))
+    if action == "run-now":
+        rules.append(lambda job: bool(job.attempts) == (state == "retrying"))
+    else:
+        rules.append(lambda job: state in (None, job.state))
+    if state == "done":
+        rules.append(lambda job: job.parent is None or jobs.get(job.parent[1], job).state == "done")
+    filters = {name: value for name, value in {"state": state, "group": group, "error": error}.items() if value}
+    options = " ".join(f"--{name} {value}" for name, value in filters.items())
+    command = f"{action} {queue} {options.replace('--state dead', '--all') if action == 'redrive' else options}"
+    return Case(Request(command, action, {"queue": queue, "all": 1, "as_of": now, **filters}), selects, is_bulk=True)
+
+
+def is_suspended(job: JobRecord) -> bool:
+    return job.name == "parent" and not job.attempts
+
+
+def version(job: JobRecord | None) -> object:
+    """Return what an action can change about a job. A parent is also woken when its last child is deleted."""
+    return job and (job.state, job.attempts, job.died_at, is_suspended(job) or job.run_at)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 13))])
+def test_an_action_does_what_it_says(store: rota.Store, clock: ManualClock, operator: Operator, seed: int) -> None:
+    world, changes = World(store, clock, random.Random(seed)), 0
+    for _ in range(ROUNDS):
+        changes += check_action(world, operator)
+        world.change(4)
+    assert changes
+
+
+def check_action(world: World, operator: Operator) -> int:
+    """Check one action, and return the number of jobs that it changed."""
+    shown = before = world.jobs()
+    case, last_entries = random_case(world, shown), world.store.audit_log(limit=1)
+
+    def meanwhile() -> None:
+        nonlocal before
+        world.change()
+        before = world.jobs()
+
+    report = operator(case.request, meanwhile)
+    after, context = world.jobs(), (case.request, report)
+
+    planned = {job.id for job in shown.values() if case.selects(job)}
+    children = {job.id for job in shown.values() if job.parent and job.parent[1] in planned}
+    touched = {job_id for job_id in before.keys() | after if version(before.get(job_id)) != version(after.get(job_id))}
+    if report.confirmation and case.is_bulk and planned:
+        assert re.search(rf"(?i)(delete|retry|make) {len(planned)} (\w+ )?job", report.confirmation), context
+    assert touched <= planned | (children if case.request.action == "purge" else set()), context
+    assert touched >= {job_id for job_id in planned if shown[job_id] == before.get(job_id)}, context
+    for job_id in touched & planned if case.request.action != "cancel" else ():
+        assert (before[job_id].state, before[job_id].died_at) == (shown[job_id].state, shown[job_id].died_at), context
+
+    entries = [entry for entry in world.store.audit_log(limit=2) if not last_entries or entry.id > last_entries[0].id]
+    assert [sorted(entry.ids) for entry in entries] == ([sorted(touched)] if touched else []), context
+    for entry in entries:
+        assert entry.outcome, context
+        assert entry.outcome in report.message, context
+        assert count_claimed(entry.outcome) == len(touched), context
+    return len(touched)
+
+
+def count_claimed(message: str) -> int:
+    """Return how many jobs a message says were changed."""
+    named = re.match(r"\w+ jobs? ([\d, ]+)", message)
+    counted = re.findall(r"(?:^\w+|Also \w+) (\d+) ", message)
+    return (len(named[1].split(",")) if named else 0) + sum(map(int, counted))
