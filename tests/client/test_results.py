@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from typing import Any
 
@@ -11,6 +12,7 @@ import pytest
 import rota
 from rota.engines.sqlite import datagrams
 from rota.testing import ManualClock
+from support.faults import Faults
 from support.forks import fork, join
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 
@@ -18,9 +20,9 @@ InThread = Callable[..., Future[Any]]
 
 
 def set_polling(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
-    for module in ("_sync.queue", "_async.queue"):
-        monkeypatch.setattr(f"rota.client.{module}._MIN_WATCH_INTERVAL", seconds)
-        monkeypatch.setattr(f"rota.client.{module}._MAX_WATCH_INTERVAL", seconds)
+    for module in ("_sync.watching", "_async.watching"):
+        monkeypatch.setattr(f"rota.client.{module}.MIN_INTERVAL", seconds)
+        monkeypatch.setattr(f"rota.client.{module}.MAX_INTERVAL", seconds)
 
 
 def in_transaction(store: Any, job: Any) -> None:
@@ -129,6 +131,69 @@ def test_result_falls_back_to_polling(
     assert queue.claim_one().ack(17)
 
     assert result.result(WAIT_TIMEOUT / 2) == 17
+
+
+@pytest.fixture
+def deaf_store(url: str) -> Iterator[rota.Store]:
+    """A store that gets no wake-ups."""
+    with rota.open(url) as store:
+        store.session.notifier.wake_local = lambda *addresses: None
+        yield store
+
+
+@pytest.mark.parametrize("calls_are", ["sync", "async"])
+def test_waiting_calls_share_their_polls(
+    deaf_store: rota.Store, in_thread: InThread, monkeypatch: pytest.MonkeyPatch, calls_are: str
+) -> None:
+    """Contract: X8. No wake-up arrives, and the call that polls for the others is the first to return."""
+    set_polling(monkeypatch, 0.005)
+    store, calls = deaf_store, Faults(deaf_store).calls
+    queue = store.queue("mail", keep_done=60)
+    ids = queue.enqueue_many(range(4))
+
+    def wait_for_polls(count: int) -> None:
+        total = calls["list_jobs"] + count
+        until(lambda: calls["list_jobs"] >= total)
+
+    async def wait_for_all() -> list[int]:
+        return await asyncio.gather(*(store.as_async().queue("mail").result(id, wait=WAIT_TIMEOUT) for id in ids))
+
+    if calls_are == "sync":
+        futures = [in_thread(queue.result, id, wait=WAIT_TIMEOUT) for id in ids]
+    else:
+        futures = [in_thread(asyncio.run, wait_for_all())]
+    until(lambda: calls["watch"] >= len(ids) and calls["list_jobs"] >= 5)
+    reads = calls["watch"]
+    wait_for_polls(10)
+    assert calls["watch"] - reads <= 1
+
+    for id in ids:
+        assert queue.claim_one().ack(id)
+        if id != ids[-1]:
+            wait_for_polls(3)
+
+    results = [future.result(WAIT_TIMEOUT / 2) for future in futures]
+    assert results == (ids if calls_are == "sync" else [ids])
+
+
+def test_a_blocked_event_loop_does_not_stop_the_polls_of_others(
+    deaf_store: rota.Store, in_thread: InThread, waits: list[Any]
+) -> None:
+    """Contract: X7."""
+    store = deaf_store
+    queue = store.queue("mail", keep_done=60)
+    second, first = queue.enqueue_many([1, 2])
+
+    async def block() -> object:
+        waiting = asyncio.create_task(store.as_async().queue("mail").result(first, wait=WAIT_TIMEOUT))
+        await asyncio.to_thread(until, lambda: first in waits)
+        other = in_thread(asyncio.run, store.as_async().queue("mail").result(second, wait=WAIT_TIMEOUT))
+        until(lambda: second in waits)
+        queue.claim_one().ack(17)
+        waiting.cancel()
+        return other.result(WAIT_TIMEOUT / 2)
+
+    assert asyncio.run(block()) == 17
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"], indirect=True)

@@ -1,0 +1,147 @@
+"""Waiting for a job to change.
+
+Wake-ups can be lost, so a waiting call also has to poll. The calls of one event loop share those polls, as do all
+blocking calls: the oldest reads the jobs of all that are due, and wakes the calls whose jobs have changed. No call
+depends on another event loop, which might be blocked, and there is no background thread.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections import defaultdict
+from collections.abc import Hashable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+
+from rota.client._async import paging, runtime
+from rota.client.context import QueueContext
+from rota.engines.base.bulk import in_chunks
+from rota.errors import RotaError
+from rota.model.rows import JobFilter, JobRow
+from rota.records import JobRecord
+from rota.utils.clock import monotonic
+from rota.utils.forks import ProcessLocal
+
+# Poll quickly at first: wake-ups are lost while the listener is still connecting.
+MIN_INTERVAL, MAX_INTERVAL = 0.02, 1.0
+MAX_SLEEP = 60.0
+"""After this long, a call reads its own job again, which also renews its subscription to wake-ups."""
+
+
+@dataclass(eq=False)
+class _Watch:
+    """One waiting call."""
+
+    context: QueueContext
+    waiter: runtime.Waiter
+    interval: float
+    seen: JobRow | None = None
+    due_at: float = math.inf
+
+    def schedule(self, now: float) -> None:
+        """Plan the next poll for a multiple of the interval, so that calls with equal intervals are due together."""
+        self.due_at = (now // self.interval + 1) * self.interval
+        self.interval = min(2 * self.interval, MAX_INTERVAL)
+
+
+class _Poll:
+    """The calls that share their polls, oldest first."""
+
+    def __init__(self) -> None:
+        self.watches: dict[_Watch, None] = {}
+        self.next_at = math.inf
+
+
+class _Polls:
+    """A process's polls, by store and event loop."""
+
+    def __init__(self) -> None:
+        self._polls: defaultdict[Hashable, _Poll] = defaultdict(_Poll)
+        self.lock = threading.RLock()
+
+    @contextmanager
+    def join(self, watch: _Watch) -> Iterator[_Poll]:
+        key = watch.context.session, runtime.current_loop()
+        try:
+            with self.lock:
+                poll = self._polls[key]
+                poll.watches[watch] = None
+            yield poll
+        finally:
+            with self.lock:
+                watches = self._polls[key].watches
+                was_oldest = next(iter(watches), None) is watch
+                watches.pop(watch, None)
+                if not watches:
+                    del self._polls[key]
+                elif was_oldest:
+                    next(iter(watches)).waiter.wake()
+
+
+_polls = ProcessLocal(_Polls)
+
+
+async def wait_for_change(context: QueueContext, previous: JobRecord, deadline: float) -> JobRecord | None:
+    """Return the job once anything but its lease deadline has changed, or when the monotonic `deadline` passes."""
+    session, watch = context.session, _Watch(context, runtime.Waiter(previous.id), MIN_INTERVAL)
+    with session.notifier.waiting(watch.waiter), _polls.get().join(watch) as poll:
+        while True:
+            watch.waiter.clear()
+            session.check_open()
+            row = await runtime.call(session.engine, context.engine.watch, previous.id)
+            if row is None:
+                return None
+            record = context.record(row)
+            # Ignore the payload too, since decoded objects need not compare equal.
+            comparable = replace(record, claim_expires_at=previous.claim_expires_at, payload=previous.payload)
+            if monotonic() >= deadline or comparable != previous:
+                return record
+            watch.seen = _essence(row)
+            await _sleep(poll, watch, min(deadline, monotonic() + MAX_SLEEP))
+
+
+async def _sleep(poll: _Poll, watch: _Watch, until: float) -> None:
+    """Wait for a wake-up or a time. Meanwhile, the oldest call polls for all."""
+    lock = _polls.get().lock
+    with lock:
+        if watch.due_at == math.inf:
+            watch.schedule(monotonic())
+        oldest = next(iter(poll.watches))
+        if oldest is not watch and watch.due_at < poll.next_at:
+            poll.next_at = watch.due_at
+            oldest.waiter.wake()
+    if oldest is not watch:
+        await watch.waiter.wait(until - monotonic())
+        return
+    while True:
+        with lock:
+            now = monotonic()
+            due = [each for each in poll.watches if each.due_at <= now]
+            for each in due:
+                each.schedule(now)
+            poll.next_at = min(each.due_at for each in poll.watches)
+        await _wake_changed(due)
+        if await watch.waiter.wait(min(poll.next_at, until) - monotonic()) or monotonic() >= until:
+            return
+
+
+async def _wake_changed(watches: list[_Watch]) -> None:
+    by_queue: defaultdict[str, list[_Watch]] = defaultdict(list)
+    for watch in watches:
+        by_queue[watch.context.name].append(watch)
+    for group in by_queue.values():
+        rows: dict[object, JobRow] = {}
+        try:
+            for ids in in_chunks(sorted({int(watch.waiter.address) for watch in group})):
+                async for row in paging.scan(group[0].context, JobFilter(ids=ids), len(ids)):
+                    rows[row.id] = _essence(row)
+        except RotaError:
+            rows.clear()  # Each call then reads its own job, and deals with the error in its own way.
+        for watch in group:
+            if rows.get(watch.waiter.address) != watch.seen:
+                watch.waiter.wake()
+
+
+def _essence(row: JobRow) -> JobRow:
+    return row._replace(payload="", claim_expires_at=None)
