@@ -94,3 +94,25 @@ def test_no_job_is_lost_repeated_or_reordered(fleet: Fleet) -> None:
         count = int((fleet.folder / f"{tenant}.count").read_text())
         expected = [f"{number}{part}" for number in range(count) for part in ("a" if number % 5 else "ab")]
         assert [event for _, owner, event in fleet.events() if owner == tenant] == expected
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
+@pytest.mark.parametrize(("parent", "children"), [(OLD, NEW), (NEW, OLD)])
+def test_a_parent_is_woken_by_the_other_version(fleet: Fleet, engine: str, parent: str, children: str) -> None:
+    shutil.copy(Path(__file__).with_name("orders.py"), fleet.folder)
+    for version, *arguments in [
+        (OLD, "-m", "rota", "migrate"),
+        (NEW, "-m", "rota", "migrate"),
+        (parent, "orders.py", "start", "parents"),
+        (children, "orders.py", "children"),
+    ]:
+        assert fleet.start(version, *arguments).wait(WAIT_TIMEOUT) == 0
+
+    with rota.open(fleet.url) as store:
+        queue = store.queue("parents")
+        # Only on PostgreSQL does the old worker run the new code, which is stored in the database.
+        needs_job = parent == OLD or engine != "postgresql"
+        assert [job.name for job in queue.peek()] == ["rota.wake" if needs_job else "total"]
+        assert fleet.start(children, "orders.py", "parents").wait(WAIT_TIMEOUT) == 0
+        assert [job.result for job in queue.jobs()] == [6]
