@@ -86,6 +86,7 @@ class Plan:
         breakdown: Their counts.
         descendants: For each of these jobs, the queue and ID of those that go along with it.
         left_out: The jobs that were asked for but will not be changed, each with the reason.
+        is_confirmed: Whether an operator has seen the jobs, and relies on the states that they were in.
     """
 
     summary: str
@@ -95,6 +96,7 @@ class Plan:
     breakdown: Breakdown = field(default_factory=Breakdown)
     descendants: dict[int, list[tuple[str, int]]] = field(default_factory=dict)
     left_out: dict[int, str] = field(default_factory=dict)
+    is_confirmed: bool = False
 
     @property
     def count(self) -> int:

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from rota.admin._sync.actions import Action
-from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused
+from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused, describe_counts
 from rota.admin.selection import Selection
 from rota.cli import output
 from rota.cli.context import CliContext, current_user
@@ -32,7 +32,8 @@ def run(ctx: CliContext, action: Action, *, ask: bool = False, args: Sequence[st
     with _explaining_refusals(ctx):
         plan = action.plan(ctx.store)
         if ask and not plan.no_effect:
-            ctx.confirm(plan.summary, _details(plan))
+            states = plan.breakdown.states
+            ctx.confirm(plan.summary + (f" ({describe_counts(states)})" if len(states) > 1 else ""), _details(plan))
             plan = action.plan(ctx.store, plan.scope)
         with output.progress_bar() if plan.count >= _MIN_JOBS_FOR_PROGRESS else nullcontext() as progress:
             if progress is not None:
@@ -66,7 +67,7 @@ def warn(ctx: CliContext, outcome: Outcome) -> None:
 def _details(plan: Plan) -> list[str]:
     lines = []
     for title, rows in plan.breakdown.sections().items():
-        if title != "State" and rows != [("unnamed", plan.count)]:  # The summary has the states.
+        if title != "State" and rows != [("unnamed", plan.count)]:  # The question has the states.
             width = len(format_count(plan.count))
             lines += [f"{title}s:", *(f"  {format_count(count):>{width}}  {value}" for value, count in rows)]
     return lines + plan.notes

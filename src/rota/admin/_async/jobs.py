@@ -113,8 +113,9 @@ class Purge(JobAction):
     async def apply(self, store: AsyncStore, plan: Plan) -> Outcome:
         deleted: list[int] = []
         for (name, state), ids in plan.scope.jobs.items():
-            # The engine checks the selection's state again, in the same atomic step as the deletion.
-            where = JobFilter(self.selection.where.state)
+            # The engine checks the state again, in the same atomic step as the deletion. Unless it was confirmed, only
+            # the selection's state counts, or emptying a busy queue would miss the jobs that were just claimed.
+            where = JobFilter(state if plan.is_confirmed else self.selection.where.state)
             if state == "dead":
                 where = JobFilter("dead", until=plan.scope.last_death + 1)
             for chunk in in_chunks(ids):

@@ -51,7 +51,7 @@ class JobAction(Action):
         return {}
 
     def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
-        plan, now = Plan(summary=""), store.session.engine.now()
+        plan, now = Plan(summary="", is_confirmed=confirmed is not None), store.session.engine.now()
         allowed = None if confirmed is None else confirmed.descendants.union(confirmed.ids())
         along: dict[int, str] = {}
         effects = Counter[str]()
@@ -106,11 +106,11 @@ class JobAction(Action):
         return not is_equal or died_at(job) > confirmed.last_death
 
     def _describe(self, plan: Plan, descendants: Counter[str], effects: Counter[str]) -> None:
-        states, tasks = plan.breakdown.states, plan.breakdown.tasks
+        tasks = plan.breakdown.tasks
         jobs = self.describe(plan.scope.ids())
         if len(tasks) > 1:
             jobs += f" of {format_count(len(tasks), '' in tasks)} different tasks"
-        plan.summary = self.summarize(jobs) + (f" ({describe_counts(states)})" if len(states) > 1 else "")
+        plan.summary = self.summarize(jobs)
         if descendants:
             children = f"{pluralize(descendants.total(), 'child job')} ({describe_counts(descendants)})"
             results = ", including their results" if descendants["done"] else ""
