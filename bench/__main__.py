@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import click
 
-from bench import scaling, transport, workflows, workloads
+from bench import features, scaling, transport, workflows, workloads
 from bench.libraries import CELERY_BROKERS, CONCURRENT_LIBRARIES, FLEET_LIBRARIES, LIBRARIES, PRODUCER_LIBRARIES
 from bench.report import Results, current_commit, draw_chart, render_markdown
 from bench.servers import SERVERS, Server
@@ -58,6 +58,7 @@ def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
             yield Benchmark("network", database, "all", partial(workloads.network, libraries, rounds))
             yield Benchmark("network", database, "harel", partial(transport.network_cycles_per_second, rounds))
         yield Benchmark("groups", database, "Rota", partial(workloads.groups, rounds))
+        yield Benchmark("features", database, "Rota", features.cost_per_item)
         yield Benchmark("microbatch", database, "Rota", workloads.microbatch)
         yield Benchmark("stream", database, "Rota", workloads.stream)
     for database in SERVERS:

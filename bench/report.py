@@ -13,6 +13,7 @@ from statistics import median
 import matplotlib
 from matplotlib.figure import Figure
 
+from bench import features
 from bench.libraries import GROUPINGS, REDIS_BROKER
 from bench.scaling import SHAPES
 from bench.servers import SERVERS
@@ -144,6 +145,7 @@ def _summary(results: Results) -> str:
         return f"{_ratio(redis / rota if name.endswith('p50') else rota / redis)} (on Redis)"
 
     pairs = {
+        "Workflow steps, against DBOS": (("Rota", "step_rate"), ("DBOS", "step_rate")),
         "10 ms jobs in processes, against Celery": (("Rota (processes)", "io"), ("Celery (prefork)", "io")),
         "Enqueues from 8 threads, against no group commit": (
             ("Rota", "8 threads"),
@@ -162,6 +164,26 @@ def _summary(results: Results) -> str:
     rows += [[title, *(against_celery_on_redis(each, name) for each in SERVERS)] for name, title in BROKER.items()]
     description = "Rota's ratio to the best peer in each measurement. Above 1, Rota is ahead."
     return _section("Summary", description, ["Measurement"], list(SERVERS), [row for row in rows if any(row[1:])])
+
+
+def _features(results: Results) -> str:
+    """Return the section with each feature's cost at both sizes."""
+    databases = [database for database in SERVERS if database != "Memory"]
+    names = [name for row in results.samples.values() for name in row if name.startswith(features.PREFIX)]
+    rows = []
+    for name in dict.fromkeys(name.rpartition("|")[0] for name in names):
+        cells = [
+            _cell(results.samples.get((database, "Rota"), {}).get(f"{name}|{scale}"), with_range=False)
+            for database in databases
+            for scale in features.SCALES
+        ]
+        rows.append([*name.removeprefix(features.PREFIX).split("|"), *cells])
+    description = (
+        "CPU microseconds for each item, client plus server, at the given size and at ten times that. A worker's start "
+        "and stop are included."
+    )
+    columns = [database if scale == 1 else f"× {scale}" for database in databases for scale in features.SCALES]
+    return _section("Features", description, ["Item"], ["Size", *columns], rows)
 
 
 def _ratio(value: float) -> str:
@@ -246,6 +268,7 @@ def render_markdown(results: Results) -> str:
             ranges=True,
         ),
         results.section("Workflow steps", "Ten concurrent workflows of 100 steps each.", WORKFLOWS, ranges=True),
+        _features(results),
         results.section(
             "Scaling",
             "CPU microseconds, client plus server, for one enqueue, claim and ack. Groups share 200,000 waiting jobs.",
