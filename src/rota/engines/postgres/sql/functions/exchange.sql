@@ -20,10 +20,6 @@ CREATE OR REPLACE FUNCTION _plan_hand_over(
 DECLARE
     v_survey pg_catalog.record := _survey(p_queue);
 BEGIN
-    IF v_survey.o_needs_compaction AND NOT p_is_refreshed THEN
-        o_status := 'stale';
-        RETURN;
-    END IF;
     -- A range may have no live rows left. The IFs are nested because PL/pgSQL would run a combined one as a query.
     IF v_survey.o_ready IS NOT NULL THEN
         IF EXISTS (SELECT FROM _scan_jobs(p_queue, '{ready}')) THEN
@@ -32,9 +28,22 @@ BEGIN
     END IF;
     IF v_survey.o_is_dirty THEN
         IF EXISTS (SELECT FROM _dirty_chunk(p_queue)) THEN
-            o_status := 'stale';
+            -- If another call has freed a group that has more jobs, a refresh would only find one of them ready. Leave
+            -- it to the claim, which refreshes the acked groups at the same time.
+            IF NOT EXISTS (
+                SELECT FROM _dirty_chunk(p_queue) dirty,
+                    LATERAL (SELECT size_change FROM dirty_groups WHERE ctid = row_id AND size_change < 0 OFFSET 0) freed,
+                    _group_state(dirty.group_key) state
+                WHERE state.size + size_change > 0
+            ) THEN
+                o_status := 'stale';
+            END IF;
             RETURN;
         END IF;
+    END IF;
+    IF v_survey.o_needs_compaction AND NOT p_is_refreshed THEN
+        o_status := 'stale';
+        RETURN;
     END IF;
     IF v_survey.o_first_timer < _due_key(p_now) THEN
         RETURN;
