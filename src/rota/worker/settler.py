@@ -15,7 +15,7 @@ from rota.model.rows import Outcome, Settled, Settlement
 from rota.utils import tracebacks, units
 from rota.utils.notifier import Address, queue_address
 from rota.worker.consumer import Consumer
-from rota.worker.decisions import apply_retry_policy
+from rota.worker.decisions import ACK, apply_retry_policy
 from rota.worker.execution import Execution
 from rota.worker.policy import shows_outcome
 from rota.worker.results import encode_result
@@ -42,14 +42,19 @@ class Settler:
         leased = [
             execution
             for execution in executions
-            if execution.outcome is None and execution.interruption != "lease_lost" and not execution.job.is_settled
+            if execution.outcome is None
+            and execution.interruption != "lease_lost"
+            and not (execution.job.settled_as and execution.job.is_settled)
         ]
         if with_progress := [execution for execution in leased if unsaved_progress(execution.job)]:
             yield from self._consumer.renew(with_progress)
         locked = yield from self._store_logs(leased, skip_locked)
         states: Sequence[Settled] = ()
         if leased := [execution for execution in leased if execution not in locked]:
-            states = yield self._engine.settle, ([self._settlement(execution) for execution in leased], skip_locked)
+            settlements = [
+                Settlement(each.claim, "ack") if each.decision is ACK else self._settlement(each) for each in leased
+            ]
+            states = yield self._engine.settle, (settlements, skip_locked)
         locked += self.record(leased, states, maybe_stored=maybe_stored)
         settled = [execution for execution in executions if execution not in locked]
         for execution in settled:

@@ -363,7 +363,7 @@ def test_nested_statements_per_job(engine: Any, postgres_url: str) -> None:
         connection.execute(EXPLAIN_NESTED_STATEMENTS)
 
         def execute(statement: Statement, values: Any, *, read_only: bool) -> Any:
-            return connection.execute(statement.text.format(schema="rota"), values).fetchall()
+            return connection.execute(statement.text.replace("{schema}", "rota"), values).fetchall()
 
         engine.executor.execute = execute
         for _ in range(5):
