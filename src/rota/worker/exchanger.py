@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from contextvars import Context
-from typing import TYPE_CHECKING
 
 from rota.client.claims import unsaved_progress
 from rota.engines.protocol import Calls
@@ -22,10 +21,8 @@ from rota.model.rows import ClaimRequest
 from rota.utils.clock import monotonic
 from rota.worker.dispatcher import Dispatcher
 from rota.worker.execution import Execution
+from rota.worker.fetcher import Fetcher
 from rota.worker.settler import Settler
-
-if TYPE_CHECKING:
-    from rota.worker.fetcher import Fetcher
 
 MAX_TURN_WAIT = 0.005
 
