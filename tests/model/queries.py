@@ -46,7 +46,7 @@ class Model(Operations):
     def stats(self) -> StatsRow:
         states = [job.state for job in self.table.values()]
         waiting = [job for job in self.table.values() if job.state == "pending" and not self.is_expired(job)]
-        ready = [job.run_at for job in waiting if job.run_at <= self.clock()]
+        ready = [job for job in waiting if job.run_at <= self.clock()]
         return StatsRow(
             pending=states.count("pending"),
             processing=states.count("processing"),
@@ -54,11 +54,17 @@ class Model(Operations):
             dead=states.count("dead"),
             ready=len(ready),
             capped=(),
-            oldest_ready_at=min(ready, default=None),
+            oldest_ready_at=min(
+                (job.run_at for job in ready if job.group is None or self.can_start(job.group)), default=None
+            ),
             next_due_at=None,
             pause=self.active_pause(None),
             now=self.clock(),
         )
+
+    def can_start(self, group: str) -> bool:
+        head = self.group_head(group)
+        return head is not None and self.is_claimable(head) and not self.is_blocked(group)
 
     def next_due(self) -> int | None:
         """Return when the next job becomes ready."""

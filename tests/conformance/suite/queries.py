@@ -359,6 +359,34 @@ def test_ready_count_includes_blocked_jobs(store: Any, clock: ManualClock) -> No
     assert queue.stats().ready == 8
 
 
+@pytest.mark.parametrize("block", ["running", "retry", "delay", "pause", "park"])
+def test_oldest_ready_age_leaves_out_blocked_groups(store: Any, clock: ManualClock, block: str) -> None:
+    """Contract: W3."""
+    events = store.transport("mail") if block == "park" else None
+    queue = store.queue("mail") if events else store.queue("mail", ordered=True)
+    if events:
+        events.publish_many([("a", 1), ("a", 2)])
+        assert events.nack(events.claim(), delay=100)
+    else:
+        queue.enqueue_many([JobSpec(1, group="a", delay=100 if block == "delay" else None), JobSpec(2, group="a")])
+    if block in ("running", "retry"):
+        job = queue.claim_one("worker", visibility=100)
+        assert block == "running" or job.retry(delay=100)
+    elif block == "pause":
+        queue.pause("a", until=1100)
+
+    def ages() -> set[float | None]:
+        return {queue.stats().oldest_ready_age, store.overview()[0].oldest_ready_age}
+
+    clock.advance(50)
+    assert ages() == {None}
+    queue.enqueue(3, group="b")
+    clock.advance(10)
+    assert ages() == {10}
+    clock.advance(41)
+    assert ages() == {101}
+
+
 def test_ready_count_includes_every_job_that_has_come_due(large_queue: Any, clock: ManualClock) -> None:
     """More are due than an engine handles in one chunk. Contract: Q14, W3."""
     large_queue.enqueue_many(JobSpec(number, delay=10) for number in range(2_000))
@@ -374,7 +402,7 @@ def test_ready_count_includes_every_job_that_has_come_due(large_queue: Any, cloc
 
 def test_oldest_ready_age_ignores_processing_and_expired_jobs(store: Any, clock: ManualClock) -> None:
     """Contract: Q14, W3, W5."""
-    queue = store.queue("mail", max_running_per_group=1)
+    queue = store.queue("mail", max_running_per_group=2)
     queue.enqueue_many(["abandoned", JobSpec("runs", group="a")])
     queue.claim_batch("worker", 1, visibility=10)
     queue.claim_batch("worker", 1, visibility=60)

@@ -35,6 +35,9 @@ class Heap(Generic[T, K]):
     def __iter__(self) -> Iterator[T]:
         return iter(self._entries)
 
+    def __contains__(self, item: object) -> bool:
+        return item in self._entries
+
     def get(self, item: T, default: K) -> K:
         """Return an item's key."""
         entry = self._entries.get(item)

@@ -154,12 +154,24 @@ def stats(store: StoreState, queue: QueueState) -> StatsRow:
         capped=capped,
         ready=min(len(queue.backlog), rules.COUNT_LIMIT),
         retrying=min(count["retrying"], rules.COUNT_LIMIT),
-        oldest_ready_at=queue.backlog.first()[0] if queue.backlog else None,
+        oldest_ready_at=_oldest_ready_at(queue),
         next_due_at=next_due(store, queue).due_at,
         pause=queue.pauses.get(None),
         now=store.now,
         limits=[limits.to_row(store, limit) for limit in queue.limits],
     )
+
+
+def _oldest_ready_at(queue: QueueState) -> int | None:
+    """Return the earliest ready time of the due jobs outside blocked groups."""
+
+    def is_unblocked(job: Job) -> bool:
+        return job in queue.backlog and ((group := queue.group_of(job)) is None or group.head is not None)
+
+    if queue.backlog and is_unblocked(oldest := queue.backlog.first()[1]):
+        return oldest.run_at
+    sample = chain(*(islice(jobs, rules.COUNT_LIMIT) for jobs in (queue.backlog, *queue.ready.values())))
+    return min((job.run_at for job in sample if is_unblocked(job)), default=None)
 
 
 def count_unblocked(store: StoreState, queue: QueueState) -> int:

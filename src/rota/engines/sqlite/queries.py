@@ -28,6 +28,7 @@ from rota.model.rows import ExplainInput, GroupRow, JobRow, NextDue, OverviewRow
 TIMER_STAGES = "(SELECT 'active' AS name UNION ALL SELECT 'delayed' UNION ALL SELECT 'ready') AS stages"
 IS_READY = f"token IS NULL AND run_at <= :now AND {NOT_EXPIRED}"
 NEWLY_DUE_JOBS = f"{TIMERS} AND stage = 'delayed' AND valid_until < :now"
+GROUP_IN_STAGE = "rota_jobs WHERE group_id = :group_id AND stage ="
 PAUSED_GROUPS = f"rota_pauses WHERE queue_id = :queue_id AND group_name > :after AND {IN_EFFECT}"
 
 POLL = f"""
@@ -53,20 +54,21 @@ GROUPS_WITH_READY_JOBS = f"""
 
 # Ready jobs are claimable, have become due since the last claim, or wait behind the head of their group.
 COUNT_READY = f"""
-    SELECT count(*), min(run_at) FROM (
-        SELECT run_at FROM {CLAIMABLE_JOBS} AND {IS_READY}
+    SELECT group_id, count(*), min(run_at) FROM (
+        SELECT group_id, run_at FROM {CLAIMABLE_JOBS} AND {IS_READY}
         UNION ALL
-        SELECT run_at FROM {NEWLY_DUE_JOBS} AND {IS_READY}
+        SELECT group_id, run_at FROM {NEWLY_DUE_JOBS} AND {IS_READY}
         UNION ALL
-        SELECT run_at FROM {TIMERS} AND stage = 'active' AND valid_until <= :now AND {IS_READY}
+        SELECT group_id, run_at FROM {TIMERS} AND stage = 'active' AND valid_until <= :now AND {IS_READY}
         UNION ALL
-        SELECT run_at FROM (
-            SELECT run_at, expires_at, token
+        SELECT group_id, run_at FROM (
+            SELECT group_id, run_at, expires_at, token
             FROM ({GROUPS_WITH_READY_JOBS}) AS g
             CROSS JOIN rota_jobs ON group_id = g.id AND stage = 'ready'
             WHERE sequence IS NULL LIMIT {rules.COUNT_LIMIT})
         WHERE {IS_READY}
-        LIMIT :limit)"""
+        LIMIT :limit)
+    GROUP BY group_id ORDER BY 3"""
 
 
 def queue_names(db: Database) -> list[str]:
@@ -178,11 +180,13 @@ def overview(db: Database, queue: StoredQueue, ready_limit: int) -> OverviewRow:
 
 
 def count_ready(db: Database, queue: StoredQueue, limit: int = rules.COUNT_LIMIT) -> tuple[int, int | None]:
-    """Return the capped number of ready jobs and the ready time of the oldest."""
-    count, oldest = db.first(COUNT_READY, queue_id=queue.id, limit=limit)
-    if count < limit:
+    """Return the capped number of ready jobs and the ready time of the oldest outside blocked groups."""
+    by_group = db.all(COUNT_READY, queue_id=queue.id, limit=limit)
+    count, examined = sum(count for _, count, _ in by_group), by_group[: rules.LATENCY_GROUP_LIMIT]
+    oldest = next((at for group_id, _, at in examined if group_id is None or _is_unblocked(db, queue, group_id)), None)
+    if count < limit and (oldest is not None or examined == by_group):
         return count, oldest
-    # The count stopped early, so the oldest job may be at the head of a part that it did not reach.
+    # The search stopped early, so the oldest job may be at the head of a part that it did not reach.
     heads = [
         db.scalar(
             f"SELECT run_at FROM {CLAIMABLE_JOBS} AND priority = :priority AND {IS_READY} ORDER BY sort_key LIMIT 1",
@@ -192,9 +196,20 @@ def count_ready(db: Database, queue: StoredQueue, limit: int = rules.COUNT_LIMIT
         for priority in claimable_priorities(db, queue)
     ]
     newly_due = db.scalar(
-        f"SELECT run_at FROM {NEWLY_DUE_JOBS} AND {IS_READY} ORDER BY valid_until LIMIT 1", queue_id=queue.id
+        f"""SELECT run_at FROM (SELECT run_at, group_id FROM {NEWLY_DUE_JOBS} AND {IS_READY} ORDER BY valid_until LIMIT 1)
+        WHERE group_id IS NULL""",
+        queue_id=queue.id,
     )
     return count, _earliest(oldest, newly_due, *heads)
+
+
+def _is_unblocked(db: Database, queue: StoredQueue, group_id: int) -> bool:
+    """Return whether a group could start a job now."""
+    name = db.scalar("SELECT name FROM rota_groups WHERE id = :id", id=group_id)
+    if _room_in_group(db, queue, group_id, name) <= 0:
+        return False
+    head = _next_in_group(db, queue, group_id) if queue.options.ordered else None
+    return head is None or head.token is not None or head.run_at <= db.now
 
 
 def count_unblocked(db: Database, queue: StoredQueue) -> int:
@@ -218,14 +233,21 @@ def count_unblocked(db: Database, queue: StoredQueue) -> int:
 
 
 def _count_unblocked_in_group(db: Database, queue: StoredQueue, group_id: int, name: str) -> int:
+    room = _room_in_group(db, queue, group_id, name)
+    due = f"{GROUP_IN_STAGE} 'delayed' AND group_rank = 0 AND group_time <= :now"
+    return min(room, sum(db.count(jobs, room, group_id=group_id) for jobs in (f"{GROUP_IN_STAGE} 'ready'", due)))
+
+
+def _room_in_group(db: Database, queue: StoredQueue, group_id: int, name: str) -> int:
+    """Return how many jobs a group's pause and limits allow to start now."""
     if get_pause(db, queue, name) or limits.group_start(db, queue, name):
         return 0
     room = rules.COUNT_LIMIT if queue.group_rate is None else queue.group_rate.burst
-    members = "rota_jobs WHERE group_id = :group_id AND stage ="
     if limit := queue.options.max_running_per_group:
-        room = min(room, limit - db.count(f"{members} 'active' AND valid_until >= :now", limit, group_id=group_id))
-    due = f"{members} 'delayed' AND group_rank = 0 AND group_time <= :now"
-    return min(room, sum(db.count(jobs, room, group_id=group_id) for jobs in (f"{members} 'ready'", due)))
+        room = min(
+            room, limit - db.count(f"{GROUP_IN_STAGE} 'active' AND valid_until >= :now", limit, group_id=group_id)
+        )
+    return room
 
 
 def list_groups(
