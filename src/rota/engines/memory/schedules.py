@@ -29,7 +29,7 @@ class MemorySchedules:
         return self._connection.run(_upcoming, declared, limit)
 
     def replace(
-        self, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob], *, wait: bool = True
+        self, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob], wait: bool = True
     ) -> list[EnqueueResult] | None:
         return self._connection.stage(_replace, name, old, new, jobs, wait)
 
