@@ -59,6 +59,8 @@ for name, options in QUEUES.items():
 if os.environ.get(PIPE_VARIABLE):
     # Only a worker that has counted no others exchanges acks for claims, but its count can be out of date.
     patch.object(Poller, "is_alone", lambda poller, queue: queue == "ordered").start()
+    # With this many queues the fetcher is rarely free, so wait longer for a turn.
+    patch("rota.worker.exchanger.MAX_TURN_WAIT", 0.2).start()
 
 
 class PlannedError(Exception):
