@@ -70,14 +70,70 @@ def test_schedule_shows_its_last_and_next_runs(client: Client, store: rota.Store
 
 def test_workers(client: Client, store: rota.Store, clock: ManualClock) -> None:
     assert "rota worker YOUR_MODULE" in client.text("/workers")
-    report(store, "orders")
-    clock.advance(31)
-    report(store, "mails", busy=3, running=[(17, "mails", "digest", round((clock.now() - 120) * 1e6))])
+    queue = store.queue("mails")
+    ended, *running, other = queue.enqueue_many([JobSpec(number, name="digest") for number in range(9)])
+    stale = {"busy": 1, "running": [(ended, "mails", "digest", round(clock.now() * 1e6))]}
+    report(store, "orders", **stale)
+    assert queue.claim_one("mails").ack()
+    queue.claim_batch("mails", 7, visibility=600)
+    queue.claim_one("another", visibility=600)
+    clock.advance(120)
+    report(store, "mails", **stale)
 
     page = client.text("/workers")
 
     assert page.index("orders Lost") < page.index("mails Online")
-    assert "digest #17 started 2m ago 3 / 5" in page
+    assert re.findall(r"digest #(\d+) started 2m ago", page) == list(map(str, running[:5]))
+    assert "View all of its jobs 5 / 5" in page
+    assert sorted(client.job_ids(client.link("/workers", "View all of its jobs"))) == running
+    assert other in client.job_ids("/jobs?state=processing")
+
+
+@pytest.mark.parametrize("group", [None, "order"])
+def test_a_consumer_counts_as_a_worker_between_its_claims(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock, group: str | None
+) -> None:
+    store.queue("orders").enqueue_many([JobSpec(number, group=group) for number in range(9)])
+    for _ in range(4):
+        clock.advance(15)
+        assert store.queue("orders").claim_one().ack()
+
+    assert "no worker" not in (read("/") + read("/queues/detail?queue=orders")).lower()
+    assert store.queues() == ["orders"]
+    clock.advance(61)
+    assert "No workers are running" in read("/")
+
+
+def test_a_queues_page_shows_its_limits_and_its_pause(client: Client, store: rota.Store) -> None:
+    store.set_limit("api", rate="60/m")
+    queue = store.queue("mails", max_running=5, rate="2/s", max_running_per_group=2, limits=["api"])
+    queue.enqueue(1, group="acme")
+    queue.pause()
+
+    limits = "Limits: 5 running and 2/s · 2 running per group · shared limit api (60/m)"
+    assert limits in client.text("/queues/detail?queue=mails")
+    assert "acme Queue paused" in client.text("/queues/groups?queue=mails")
+    assert client.get("/queues/detail?queue=mials").status_code == 404
+
+
+def test_a_schedules_interval_and_last_run_are_exact(client: Client, store: rota.Store, clock: ManualClock) -> None:
+    store.schedules.put("digest", 10.5 * 3600, JobSpec(1))
+    client.perform("schedule", name="digest", operation="run")
+    assert store.queue().claim_one().ack()
+    clock.advance(120)
+
+    assert "Every 10h 30m Done or deleted 2m ago" in client.text("/schedules")
+
+
+def test_a_cancelled_job_of_a_retried_sample_is_not_shown_as_done(client: Client, store: rota.Store) -> None:
+    queue = store.queue("mails")
+    done, cancelled = queue.enqueue_many(range(2))
+    assert queue.claim_one().ack()
+    client.perform("cancel", queue="mails", id=cancelled)
+
+    page = client.text(f"/failures/redrive?queue=mails&cause=x&sample={done}&sample={cancelled}")
+
+    assert "1 done or deleted 1 cancelled" in page
 
 
 def test_audit_log_is_paginated_newest_first(client: Client, store: rota.Store) -> None:

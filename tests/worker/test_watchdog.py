@@ -41,7 +41,9 @@ def test_async_handler_is_cancelled_at_its_timeout(store: rota.Store) -> None:
 
     queue.enqueue_many(["re-raises", "swallows"])
     app.run(burst=True)
-    assert [(job.state, job.last_error) for job in queue.jobs()] == [("pending", "timed out after 0.1 s")] * 2
+    assert [(job.state, job.last_error) for job in queue.jobs()] == [
+        ("pending", "TimeoutError: timed out after 0.1 s")
+    ] * 2
 
 
 @pytest.mark.parametrize("end", ["thread", "limit", "shutdown"])
@@ -69,7 +71,7 @@ def test_timed_out_thread_keeps_its_lease_but_not_its_slot(
         monkeypatch.setattr(policy, "MAX_OVERRUN", 0)
     else:
         proceed.set() if end == "thread" else worker.stop()
-    assert until(lambda: record(queue, job_id).last_error) == "timed out after 0.05 s"
+    assert until(lambda: record(queue, job_id).last_error) == "TimeoutError: timed out after 0.05 s"
     proceed.set()
 
 
@@ -108,7 +110,10 @@ def test_unstoppable_async_handler_loses_its_job(
     until(lambda: counts(app) == {"retried": 1, "timed_out": 1})
     proceed.set()
     until(lambda: not app.health().queues[0].running)
-    assert (record(queue, job_id).state, record(queue, job_id).last_error) == ("pending", "timed out after 0.1 s")
+    assert (record(queue, job_id).state, record(queue, job_id).last_error) == (
+        "pending",
+        "TimeoutError: timed out after 0.1 s",
+    )
     assert "blocking the event loop" in until(lambda: logged(caplog, "handler_hung"))[0].hint
 
 
@@ -220,3 +225,21 @@ def test_handler_that_may_outlive_its_lease_is_still_cancelled_at_its_timeout(
     queue.enqueue(1)
     running(app)
     until(lambda: counts(app).get("lost"))
+
+
+def test_a_timeout_is_found_by_its_class(store: rota.Store) -> None:
+    app = rota.App(store)
+
+    @app.task(timeout=0.01, max_attempts=1)
+    async def hang() -> None:
+        await asyncio.Event().wait()
+
+    result = hang.enqueue()
+    app.drain(raises=False)
+
+    assert [job.id for job in app.store.queue().dead_letters(rota.DeadLetterFilter(error="TimeoutError"))] == [
+        result.id
+    ]
+    with pytest.raises(rota.JobDead) as raised:
+        result.get(wait=0)
+    assert raised.value.error_type == "TimeoutError"

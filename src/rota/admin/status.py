@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple
 
 from rota.model import checkpoints
 from rota.model.rows import JobRow
-from rota.records import JobRecord, Step
+from rota.records import AuditEntry, JobRecord, Step
 from rota.utils import tracebacks
 
 Tone = Literal["neutral", "info", "success", "warning", "danger"]
@@ -44,6 +44,14 @@ def has_failed_to_read(job: JobRecord, signal: str) -> bool:
     """Return whether a job's last attempt ended because a signal's value has the wrong type."""
     has_failed = checkpoints.has_failed(job.state, job.attempts) and not job.worker_lost
     return has_failed and checkpoints.describe_mismatch(f"signal:{signal}") in (job.last_error or "")
+
+
+def missing_status(job_id: int, audit_log: Sequence[AuditEntry]) -> Status:
+    """Summarize a job that is no longer stored. Success and a cancellation from code both leave no trace."""
+    latest = next((entry for entry in audit_log if job_id in entry.ids), None)
+    if latest and latest.command.startswith(("rota cancel ", "rota purge ")):
+        return Status("Cancelled" if latest.command.startswith("rota cancel") else "Deleted", "warning", at=latest.at)
+    return Status("Done or deleted", "neutral")
 
 
 def job_status(job: JobRecord, now: float, is_celery: bool = False, steps: Sequence[Step] = ()) -> Status:

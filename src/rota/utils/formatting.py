@@ -51,6 +51,15 @@ def format_duration(seconds: float | None) -> str:
     return _format_amount(seconds / _DAY) + "d"
 
 
+def format_interval(seconds: float) -> str:
+    """Return a duration exactly, such as `10h 30m` or `1.5s`."""
+    minutes, microseconds = divmod(round(seconds * 1_000_000), 60_000_000)
+    hours, minutes = divmod(minutes, 60)
+    days, hours = divmod(hours, 24)
+    parts = {"d": days, "h": hours, "m": minutes, "s": microseconds / 1_000_000}
+    return " ".join(f"{amount:.10g}{suffix}" for suffix, amount in parts.items() if amount)
+
+
 def format_relative(instant: float | None, now: float) -> str:
     """Return a POSIX time as `3m ago`, `now` or `in 20s`."""
     if instant is None:

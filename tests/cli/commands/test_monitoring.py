@@ -156,14 +156,16 @@ def test_top_prints_once_on_a_dumb_terminal(shell: Shell, terminal: Callable[...
 def test_workers_shows_running_jobs(cli: Cli, store: rota.Store) -> None:
     assert cli.ok("workers").out.startswith("No workers.")
     engine = store.session.engine
-    running = [(17, "mail", "digest", engine.now() - 90 * MICROSECONDS)]
+    job_id = store.queue("mail").enqueue(1, name="digest")
+    store.queue("mail").claim_one("w1")
+    running = [(17, "mail", "ended", engine.now() - 90 * MICROSECONDS)]
     about = {"host": "h1", "version": "0.1.0", "process": 7, "queues": ["mail", "images"], "concurrency": 5}
     engine.monitoring.report(WorkerReport("w1", json.dumps(about | {"busy": 1, "running": running}), [], []))
 
     head, line = cli.ok("workers").out.splitlines()
 
     assert head.split()[:3] == ["WORKER", "SEEN", "BUSY"]
-    assert "1/5   mail, images  17 (" in line
+    assert f"1/5   mail, images  {job_id} (" in line
     (document,) = cli.ok("workers", "--json").json
     assert (document["id"], document["lost"], document["running"][0]["name"]) == ("w1", False, "digest")
 

@@ -1,20 +1,29 @@
 # Generated from _async/workers.py by tools/generate.py. Do not edit.
-"""Deciding whether a queue has a worker."""
+"""Deciding whether a queue has a worker, and what each worker is running."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import replace
 
+from rota.client._sync import paging, runtime
 from rota.client._sync.queue import Queue
-from rota.records import WorkerRecord
+from rota.client.stores import Store
+from rota.model import consumers, rules
+from rota.model.rows import JobFilter
+from rota.records import RunningJob, WorkerRecord
+from rota.utils.units import seconds
 
 _LEASE_SAMPLE_SIZE = 20
+_MAX_LEASES = 2_000
+_MAX_LISTED = 20
 
 
 def has_worker(queue: Queue, workers: Sequence[WorkerRecord], now: float, *, running: bool = True) -> bool:
     """Return whether anything serves a queue.
 
-    Consumers that call `claim` themselves send no reports, so their leases are the only sign of life.
+    Consumers that call `claim` themselves send no reports, so their leases and recent claims are the signs of life.
 
     Args:
         queue: The queue.
@@ -26,4 +35,32 @@ def has_worker(queue: Queue, workers: Sequence[WorkerRecord], now: float, *, run
         return True
     lost = {worker.id for worker in workers if worker.lost}
     jobs = queue.jobs("processing", limit=_LEASE_SAMPLE_SIZE, newest_first=True) if running else []
-    return any(job.worker_id not in lost and (job.claim_expires_at or now) >= now for job in jobs)
+    if any(job.worker_id not in lost and (job.claim_expires_at or now) >= now for job in jobs):
+        return True
+    engine = queue.context.session.engine
+    record = engine.queue(rules.BINDINGS_QUEUE, {})
+    mark = runtime.call(engine, record.explain_input, None, consumers.group_name(queue.name))
+    return mark.group_pause is not None
+
+
+def current_workers(store: Store) -> list[WorkerRecord]:
+    """List the workers with the jobs whose leases they hold now. Their own reports are up to ten seconds old."""
+    workers, now = store.workers(), store.session.engine.now()
+    served = {name for worker in workers for name in worker.queues}
+    leases, unfinished = defaultdict[str | None, list[RunningJob]](list), set()
+    for name in [queue.name for queue in store.overview() if queue.running and queue.name in served]:
+        rows, cursor = paging.sample(store.queue(name).context, JobFilter("processing"), _MAX_LEASES, None, False)
+        for row in rows:
+            if (row.claim_expires_at or now) >= now:
+                leases[row.worker_id].append(RunningJob(row.id, name, row.name, seconds(row.claimed_at or now)))
+        if cursor is not None:
+            unfinished.add(name)
+
+    def with_leases(worker: WorkerRecord) -> WorkerRecord:
+        jobs = sorted(leases[worker.id], key=lambda job: job.since)
+        # Beyond its slots, a worker holds prefetched jobs. Celery may acknowledge a task before it starts.
+        is_counted = worker.lost or (worker.celery_node is None and unfinished.isdisjoint(worker.queues))
+        busy = min(len(jobs), worker.concurrency) if is_counted else worker.busy
+        return replace(worker, running=jobs[:_MAX_LISTED], busy=busy)
+
+    return [with_leases(worker) for worker in workers]

@@ -11,6 +11,7 @@ from rota.client.claims import ClaimedJob
 from rota.client.context import QueueContext
 from rota.client.session import POLL_INTERVAL, Tx
 from rota.errors import EngineBusy, RotaError
+from rota.model import consumers, rules
 from rota.model.rows import Claim, ClaimRequest, Settlement
 from rota.utils import units, validation
 from rota.utils.clock import ControllableClock, monotonic
@@ -52,17 +53,31 @@ async def claim(
 
 
 async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Claim]:
-    context.session.check_writable()
-    now = context.session.engine.now()
+    session, name = context.session, context.name
+    session.check_writable()
+    now = session.engine.now()
     # The upper bound allows for a clock that has moved back.
-    if not now < context.session.prune_due_at.get(context.name, now) <= now + _PRUNE_INTERVAL:
+    if not now < session.prune_due_at.get(name, now) <= now + _PRUNE_INTERVAL:
         await _prune(context, now)
+    # The mark comes first, because a call that is cancelled after its claim would lose the jobs.
+    if session.has_backlog.get(name) and abs(now - session.marked_at.get(name, 0)) >= consumers.MARK_INTERVAL:
+        await _mark_as_served(context, now)
     result = await runtime.claim(context, request)
+    session.has_backlog[name] = bool(result.claims) and now - result.claims[0].run_at >= consumers.BACKLOG_AGE
     if result.dead_ids:
-        context.session.notifier.wake(*result.dead_ids)
+        session.notifier.wake(*result.dead_ids)
     if handle_options := context.consumer_options:
-        handle_options.warn_if_ignored(result.claims, request, context.session.warned_options)
+        handle_options.warn_if_ignored(result.claims, request, session.warned_options)
     return result.claims
+
+
+async def _mark_as_served(context: QueueContext, now: int) -> None:
+    session = context.session
+    session.marked_at[context.name] = now
+    record = session.engine.queue(rules.BINDINGS_QUEUE, {}).for_worker()
+    with suppress(RotaError):  # The claim reports whatever also affects it.
+        mark = consumers.group_name(context.name), None, now + consumers.MARK_LIFETIME
+        await runtime.call(session.engine, record.pause, *mark)
 
 
 async def _prune(context: QueueContext, now: int) -> None:

@@ -14,6 +14,7 @@ from django.utils import timezone
 from rota.contrib.django.discovery import find_imported, find_task
 from rota.contrib.django.framework import InvalidTask, TaskError, TaskResult, TaskResultStatus, normalize_json
 from rota.utils.exports import public
+from rota.utils.tracebacks import error_message
 from rota.utils.validation import describe_multiple_values
 from rota.worker.errors import IncompatiblePayload, format_error
 
@@ -143,7 +144,8 @@ def decode_error(text: str) -> Any:
     """Parse a stored error into a `TaskError`. Errors from the worker or an operator have no import path."""
     if match := _EXCEPTION.match(text):
         return _StoredError(exception_class_path=match[1], traceback=text[match.end() :])
-    path = "builtins.TimeoutError" if text.startswith("timed out") else f"{__name__}.{TaskAborted.__name__}"
+    is_timeout = error_message(text).startswith("timed out")
+    path = "builtins.TimeoutError" if is_timeout else f"{__name__}.{TaskAborted.__name__}"
     return _StoredError(exception_class_path=path, traceback=text)
 
 

@@ -196,7 +196,8 @@ def count_ready(db: Database, queue: StoredQueue, limit: int = rules.COUNT_LIMIT
         for priority in claimable_priorities(db, queue)
     ]
     newly_due = db.scalar(
-        f"""SELECT run_at FROM (SELECT run_at, group_id FROM {NEWLY_DUE_JOBS} AND {IS_READY} ORDER BY valid_until LIMIT 1)
+        f"""SELECT run_at FROM (
+            SELECT run_at, group_id FROM {NEWLY_DUE_JOBS} AND {IS_READY} ORDER BY valid_until LIMIT 1)
         WHERE group_id IS NULL""",
         queue_id=queue.id,
     )

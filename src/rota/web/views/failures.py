@@ -9,7 +9,7 @@ from starlette.exceptions import HTTPException
 
 from rota import AsyncStore, DeadLetterFilter
 from rota.admin._async.workers import has_worker
-from rota.admin.status import Status, job_status
+from rota.admin.status import Status, job_status, missing_status
 from rota.client.options import ALL, given
 from rota.web.actions import DEFAULT_RATE, MAX_JOBS, Link, origin
 from rota.web.actions import redrive as redrive_form
@@ -71,9 +71,13 @@ async def redrive(context: Context) -> Page:
     except ValueError as error:
         raise HTTPException(400, f"Invalid URL: {error}.") from None
     plan = await form.action.plan(context.store)
-    sample = [await queue.get_job(id) for id in context.integers("sample")[:_SAMPLE_SIZE]]
-    # Successful jobs are normally deleted.
-    statuses = [job_status(job, context.now) if job else Status("Done", "success") for job in sample]
+    ids = context.integers("sample")[:_SAMPLE_SIZE]
+    sample = [await queue.get_job(id) for id in ids]
+    entries = await context.store.audit_log() if None in sample else []
+    statuses = [
+        job_status(job, context.now) if job else missing_status(id, entries)
+        for id, job in zip(ids, sample, strict=True)
+    ]
     values = {
         "queue": queue.name,
         "cause": cause,
