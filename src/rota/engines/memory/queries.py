@@ -170,7 +170,8 @@ def _oldest_ready_at(queue: QueueState) -> int | None:
 
     if queue.backlog and is_unblocked(oldest := queue.backlog.first()[1]):
         return oldest.run_at
-    sample = chain(*(islice(jobs, rules.COUNT_LIMIT) for jobs in (queue.backlog, *queue.ready.values())))
+    heads = chain.from_iterable(queue.ready.values())
+    sample = chain(islice(queue.backlog, rules.COUNT_LIMIT), islice(heads, rules.COUNT_LIMIT))
     return min((job.run_at for job in sample if is_unblocked(job)), default=None)
 
 

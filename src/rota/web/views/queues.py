@@ -52,7 +52,7 @@ async def _exists(store: AsyncStore, name: str) -> bool:
 
 def _describe_limits(options: dict[str, Any], shared: list[Limit]) -> list[str]:
     def describe(max_running: int | None, rate: str | None) -> str:
-        return " and ".join(filter(None, [max_running and f"{format_count(max_running)} running", rate]))
+        return " and ".join(filter(None, [f"{format_count(max_running)} running" if max_running else None, rate]))
 
     per_group = describe(None if options["ordered"] else options["max_running_per_group"], options["rate_per_group"])
     limits = [
