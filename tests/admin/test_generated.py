@@ -61,7 +61,7 @@ class World:
         found = [job for name in QUEUES for job in self.store.queue(name).jobs(limit=1_000)]
         return {job.id: job for job in found if job.name != WAKE_TASK}
 
-    def change(self, count: int = 8) -> None:
+    def change(self, count: int) -> None:
         for _ in range(count):
             self.rng.choice([self._enqueue, self._claim, self._claim, self._settle, self._settle, self._die_again])()
         for name in QUEUES:
@@ -103,7 +103,7 @@ def random_case(world: World, jobs: Jobs) -> Case:
     def selects(job: JobRecord) -> bool:
         return all(rule(job) for rule in rules)
 
-    if action == "cancel" or rng.random() < 0.3:
+    if action == "cancel" or rng.random() < 0.2:
         # Cancelling a workflow need not change its record, so `test_actions.py` covers that.
         known = [job.id for job in jobs.values() if action != "cancel" or job.name != "parent"]
         ids = rng.sample([*known, 10**9], min(len(known) + 1, 9))
@@ -152,7 +152,7 @@ def check_action(world: World, operator: Operator) -> int:
 
     def meanwhile() -> None:
         nonlocal before
-        world.change()
+        world.change(20)
         before = world.jobs()
 
     report = operator(case.request, meanwhile)

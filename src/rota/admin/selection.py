@@ -7,6 +7,7 @@ import json
 import zlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import accumulate, pairwise
 from typing import get_args
 
@@ -38,7 +39,7 @@ class Selection:
     as_of: int | None = None
     limit: int | None = None
 
-    @property
+    @cached_property
     def engine_filter(self) -> JobFilter:
         """The part of the filter that engines apply. `accepts` does the rest."""
         if self.where.state != "dead":
