@@ -222,7 +222,7 @@ def test_a_signalled_job_that_is_not_yet_due_becomes_a_dead_letter(
 def test_a_waiting_request_can_end_the_delay_of_a_settlement(
     queue: Any, clock: ManualClock, outcome: Any, is_requested: bool, wake_on_cancel: bool
 ) -> None:
-    """Contract: F16. The request also refunds the only attempt, which the claim does not show."""
+    """The request also refunds the only attempt, which the claim does not show. Contract: F16."""
     _, job = prepare(queue, clock, "running", has_started=True)
     engine = job.context.engine
     assert not is_requested or engine.request_cancel(job.id)
