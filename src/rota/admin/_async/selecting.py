@@ -19,6 +19,7 @@ from rota.utils import units
 
 _SAMPLE_SIZE = 200
 _MAX_SAMPLES = 50
+_MAX_LOOKUPS = 10
 
 Reach = Literal["delete", "cancel"]
 """How a change is passed on to a workflow's descendants."""
@@ -31,6 +32,11 @@ async def locate(store: AsyncStore, selection: Selection) -> dict[str, list[int]
         return {selection.queue: ids}
     if ids is None:
         return dict.fromkeys(await store.queues())
+    if len(ids) > _MAX_LOOKUPS and len(names := await store.queues()) < len(ids):
+        found = {name: await existing(store.session, [(name, job_id) for job_id in ids]) for name in names}
+        # On Redis, queues can share an ID. The lookups below refuse that.
+        if sum(map(len, found.values())) == len(set().union(*found.values())):
+            return {name: sorted(part) for name, part in found.items() if part}
     by_queue = defaultdict(list)
     for job_id in ids:
         if job := await store.get_job(job_id):

@@ -4,12 +4,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import groupby
 
 from rota.admin._sync import selecting
 from rota.admin._sync.job_action import JobAction
 from rota.admin.plans import Advice, Outcome, Plan, describe_place
 from rota.admin.selection import Scope
-from rota.client._sync import runtime, workflows
+from rota.client._sync import cancellation, runtime, workflows
 from rota.client.context import QueueContext
 from rota.client.stores import Store
 from rota.engines.base.bulk import bulk_step, in_chunks
@@ -174,11 +175,11 @@ class Cancel(JobAction):
         cancelled: list[int] = []
         # Children first, because their parent would take them along, and they would then seem to be skipped.
         jobs = [(job_id, name) for name in plan.scope.queues for job_id in plan.scope.ids(name)]
-        for job_id, name in sorted(jobs, reverse=True):
-            queue = store.queue(name)
-            with bulk_step("cancel", has_changes=bool(cancelled)):
-                if queue.cancel(job_id) if self.force else queue.request_cancel(job_id):
-                    cancelled.append(job_id)
+        for name, run in groupby(sorted(jobs, reverse=True), key=lambda job: job[1]):
+            queue = QueueContext(store.session, name)
+            for chunk in in_chunks([job_id for job_id, _ in run]):
+                with bulk_step("cancel", has_changes=bool(cancelled)):
+                    cancelled += cancellation.cancel_many(queue, sorted(chunk), force=self.force)
         cancelled.sort()
         described = self.describe(cancelled)
         message = f"Deleted {described}, skipping any cleanup." if self.force else f"Cancelled {described}."

@@ -20,6 +20,7 @@ from rota.utils import units
 
 _SAMPLE_SIZE = 200
 _MAX_SAMPLES = 50
+_MAX_LOOKUPS = 10
 
 Reach = Literal["delete", "cancel"]
 """How a change is passed on to a workflow's descendants."""
@@ -32,6 +33,11 @@ def locate(store: Store, selection: Selection) -> dict[str, list[int] | None]:
         return {selection.queue: ids}
     if ids is None:
         return dict.fromkeys(store.queues())
+    if len(ids) > _MAX_LOOKUPS and len(names := store.queues()) < len(ids):
+        found = {name: existing(store.session, [(name, job_id) for job_id in ids]) for name in names}
+        # On Redis, queues can share an ID. The lookups below refuse that.
+        if sum(map(len, found.values())) == len(set().union(*found.values())):
+            return {name: sorted(part) for name, part in found.items() if part}
     by_queue = defaultdict(list)
     for job_id in ids:
         if job := store.get_job(job_id):
