@@ -184,6 +184,8 @@ def saga(key: str) -> str:
     try:
         job.parallel({name: functools.partial(saga_step, name) for name in ("hold", "quote")})
         if "/" in key:
+            # This leg is deleted once it is cancelled, which leaves its child for the sweep.
+            job.gather("visa", [work.using(queue="workflows").item(f"{key}/visa")])
             job.sleep("rest", LEASE)
         else:
             job.gather("legs", [saga.item(f"{key}/leg-0"), reserve.item(f"{key}/leg-1", job.id)])
