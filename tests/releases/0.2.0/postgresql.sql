@@ -213,7 +213,6 @@ CREATE FUNCTION rota._await_group_lock(p_queue text) RETURNS void LANGUAGE plpgs
 CREATE FUNCTION rota._await_limit(p_key text) RETURNS rota.limits LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._can_settle(j rota.jobs, p_now bigint, p_options rota.queues) RETURNS boolean LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._cancel_callback(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._candidate_ids(p_now bigint, p_queue text, f rota.job_filter) RETURNS bigint[] LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._cap_group_waits(p_now bigint, p_options rota.queues) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._causes(p_queue text, f rota.job_filter) RETURNS SETOF text LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._check_batch(p_now bigint, p_batch bigint, p_in_transaction boolean) RETURNS void LANGUAGE plpgsql AS '';
@@ -228,13 +227,14 @@ CREATE FUNCTION rota._close_gaps(p_keys nummultirange) RETURNS SETOF numrange LA
         ORDER BY upper(gap) - lower(gap) DESC LIMIT 3) widest
 $$;
 CREATE FUNCTION rota._compact_ranges(p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._compact_ranges_after_delete(p_queue text, p_count bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._compact_ranges_if_needed(p_queue text) RETURNS boolean LANGUAGE sql AS '';
 CREATE FUNCTION rota._consume_rates(p_now bigint, p_keys text[], p_count bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._count_leases(p_now bigint, l rota.limits) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._count_ready(p_now bigint, p_queue text, p_limit bigint DEFAULT 10000, OUT o_ready bigint, OUT o_oldest_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._count_retrying(p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._count_unblocked_in_group(p_now bigint, p_options rota.queues, p_key text, p_most bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._current_group_state(p_options rota.queues, p_group_key text) RETURNS rota.groups LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._delete_acked(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], OUT o_tokens bigint[], OUT o_groups text[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._delete_expired_pauses(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._delete_idle_groups(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE TABLE rota.finished_jobs (
@@ -363,6 +363,10 @@ CREATE FUNCTION rota._is_expired(j rota.jobs, p_now bigint) RETURNS boolean LANG
 $$;
 CREATE FUNCTION rota._is_followed(p_now bigint, p_job rota.jobs) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._is_foreign_key(p_options rota.queues, p_job rota.new_job) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._is_large_delete(p_count bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT p_count >= 200
+$$;
 CREATE FUNCTION rota._is_last_attempt(j rota.jobs) RETURNS boolean LANGUAGE sql IMMUTABLE
     AS $$
     SELECT (j.attempts + 1 >= j.max_attempts) IS TRUE
@@ -392,6 +396,7 @@ CREATE FUNCTION rota._key_time(p_key numeric) RETURNS bigint LANGUAGE sql IMMUTA
     AS $$
     SELECT div(p_key, 1e20)::bigint
 $$;
+CREATE FUNCTION rota._lease(p_now bigint, p_rows tid[], p_tokens bigint[], p_worker_id text, p_visibility bigint, p_keep_dead bigint) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lease_key(p_deadline bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
     SELECT sort_key(0, p_deadline + 1, p_id)
@@ -594,6 +599,7 @@ CREATE FUNCTION rota._pause(p_now bigint, p_queue text, p_group text, p_reason t
 CREATE FUNCTION rota._pause_json(p_now bigint, p_queue text, p_group text) RETURNS text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._payload(p_own text, p_payloads bytea, p_at integer, p_size integer) RETURNS text LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._plan_groups(p_now bigint, p_options rota.queues, p_changes rota.dirty_groups[]) RETURNS rota.group_plan[] LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._plan_hand_over(p_now bigint, p_queue text, p_groups json, p_may_take_last boolean, p_min_priority bigint, p_is_refreshed boolean, OUT o_status text, OUT o_rows tid[], OUT o_priorities integer[], OUT o_orders numeric[], OUT o_states tid[], OUT o_emptied text[]) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._prepare_claim(p_now bigint, p_options rota.queues, OUT o_status text, OUT o_dead_ids bigint[], OUT o_ready nummultirange) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._priority_end(p_priority bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
@@ -704,6 +710,21 @@ CREATE FUNCTION rota._scan_cursor(p_queue text) RETURNS rota.scan_cursors LANGUA
 CREATE FUNCTION rota._scan_jobs(p_queue text, p_stages text[], p_max_key numeric DEFAULT 'Infinity'::numeric) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._settle(p_now bigint, p_queue text, p_settlements rota.settlement[], p_skip_locked boolean, p_strict boolean, p_in_transaction boolean, OUT o_lost bigint[], OUT o_skipped bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._settle_unsuccessful(p_now bigint, p_options rota.queues, p_settlements rota.settlement[], p_in_transaction boolean) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._shrink_groups(p_queue text, p_groups text[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._signal_parent(p_now bigint, p_batch rota.batches) RETURNS boolean LANGUAGE plpgsql
+    AS $_$
+DECLARE
+    v_parent pg_catalog.text[] := regexp_match(
+        (p_batch.callback::jsonb ->> 'headers')::jsonb ->> 'rota-wakes', '^([0-9]{1,18}) (.+)$');
+BEGIN
+    PERFORM FROM jobs WHERE queue = p_batch.callback_queue AND id = v_parent[1]::bigint FOR UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    PERFORM signal(p_now, p_batch.callback_queue, v_parent[1]::bigint, v_parent[2], '');
+    UPDATE batches SET finished_at = p_now, callback_id = nextval('id_sequence'), callback = NULL WHERE id = p_batch.id;
+    RETURN true;
+END $_$;
 CREATE FUNCTION rota._start_wait(p_now bigint, p_queue text, s rota.settlement) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._stop_job(p_now bigint, j rota.jobs, p_in_transaction boolean) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._survey(p_queue text, OUT o_ready nummultirange, OUT o_first_timer numeric, OUT o_is_dirty boolean, OUT o_needs_compaction boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
@@ -716,6 +737,7 @@ CREATE FUNCTION rota._try_group_lock(p_queue text) RETURNS boolean LANGUAGE sql 
 CREATE FUNCTION rota._try_lock_jobs(p_queue text, p_ids bigint[], p_skip_locked boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._try_lock_row(p_row tid) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._try_touch_row(p_row tid) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._unsorted_ids(p_now bigint, p_queue text, f rota.job_filter, p_most bigint) RETURNS bigint[] LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._waiting_key(p_stage text, p_ordered boolean, p_priority integer, p_run_at bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
     SELECT CASE
@@ -742,6 +764,7 @@ CREATE FUNCTION rota.check_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql
 CREATE FUNCTION rota.checkpoint_values(p_queue text, p_id bigint, p_names json) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean, p_keep_dead bigint) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.claimed_checkpoints(p_queue text, p_id bigint) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
 CREATE FUNCTION rota.count_unblocked(p_now bigint, p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql AS '';
@@ -820,6 +843,7 @@ BEGIN
     RETURN v_result.o_id;
 END $_$;
 CREATE FUNCTION rota.enqueue_jobs(p_now bigint, p_queue text, p_jobs json, p_payloads bytea, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.exchange(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_groups json, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_keep_dead bigint) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT o_now bigint, OUT o_options text, OUT o_queue_pause text, OUT o_group_pause text, OUT o_next_id bigint, OUT o_running_ids bigint[], OUT o_group_starts_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.failures(p_now bigint, p_queue text, p_filter json, p_limit bigint) RETURNS TABLE(o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint, o_last_error text, o_minutes bigint[]) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
@@ -858,12 +882,14 @@ CREATE FUNCTION rota.protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECU
 CREATE FUNCTION rota.prune(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.prune_notifications() RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.purge(p_now bigint, p_queue text, p_ids bigint[], p_state text) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.purge_children(p_queue text, p_batches bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.read_notifications(p_channel text, p_snapshot pg_snapshot) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[], p_in_transaction boolean DEFAULT false) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.replace_schedule(p_now bigint, p_name text, p_version bigint, p_schedule json, p_jobs json, p_payloads bytea, p_wait boolean) RETURNS SETOF rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.replace_signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE TABLE rota.ready_samples (
     resolution text NOT NULL COLLATE pg_catalog."C",
     at bigint NOT NULL,
@@ -875,9 +901,11 @@ CREATE FUNCTION rota.request_cancel(p_now bigint, p_queue text, p_id bigint, p_f
 CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.save_checkpoints(p_now bigint, p_queue text, p_rows json, p_skip_locked boolean) RETURNS text[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_output(p_now bigint, p_queue text, p_rows json, p_skip_locked boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.search_queues(p_now bigint, p_id bigint, p_name text) RETURNS TABLE(o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_skip_locked boolean, p_strict boolean, p_in_transaction boolean, OUT o_lost bigint[], OUT o_skipped bigint[]) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.settle_jobs(p_now bigint, p_queue text, p_settlements json, p_skip_locked boolean, p_strict boolean, p_in_transaction boolean, OUT o_lost bigint[], OUT o_skipped bigint[], OUT o_exhausted bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sort_key(p_priority integer, p_time bigint, p_sequence bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
     RETURN ((((p_priority)::numeric * '-10000000000000000000000000000000000000000'::numeric) + ((p_time)::numeric * '100000000000000000000'::numeric)) + (p_sequence)::numeric);
@@ -988,12 +1016,12 @@ CREATE TABLE rota.workers (
 )
 WITH (fillfactor='50');
 INSERT INTO rota.audit_log OVERRIDING SYSTEM VALUE VALUES (1, 1800000033000000, 'ada@laptop', 'rota redrive mails 17', 'mails', '1 job', '[17]');
-INSERT INTO rota.batches VALUES (113, 'ended', 'parts', 'done', 1800000033000000, 1800000033000000, 2, 'parts', 118, NULL);
-INSERT INTO rota.batches VALUES (119, 'open', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
-INSERT INTO rota.batches VALUES (122, 'held up', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
+INSERT INTO rota.batches VALUES (111, 'ended', 'parts', 'done', 1800000033000000, 1800000033000000, 2, 'parts', 116, NULL);
+INSERT INTO rota.batches VALUES (117, 'open', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
+INSERT INTO rota.batches VALUES (120, 'held up', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
 INSERT INTO rota.batches VALUES (20, 'finished', 'tasks', 'settled', 1800000000000000, 1800000000000000, 1, 'tasks', 33, NULL);
-INSERT INTO rota.batches VALUES (28, 'parts', 'tasks', 'settled', 1800000000000000, 1800000000000000, 2, 'tasks', 41, NULL);
-INSERT INTO rota.batches VALUES (36, 'waiting', 'tasks', 'settled', 1800000000000000, NULL, 2, 'tasks', NULL, '{"payload":"{\"id\":6,\"gather\":\"waiting\",\"index\":0}","options":{"visibility":300000000,"max_attempts":null,"backoff":5000000,"keep_done":0,"keep_dead":null},"group":null,"name":"rota.wake","delay":null,"run_at":null,"priority":2147483647,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
+INSERT INTO rota.batches VALUES (28, 'parts', 'tasks', 'settled', 1800000000000000, 1800000000000000, 2, 'tasks', 40, NULL);
+INSERT INTO rota.batches VALUES (35, 'waiting', 'tasks', 'settled', 1800000000000000, NULL, 2, 'tasks', NULL, '{"payload":"{\"id\":6,\"gather\":\"waiting\",\"index\":0}","options":{"visibility":300000000,"max_attempts":null,"backoff":5000000,"keep_done":0,"keep_dead":null},"group":null,"name":"rota.wake","delay":null,"run_at":null,"priority":2147483647,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":"{\"rota-wakes\":\"6 settled:waiting:0\"}"}');
 INSERT INTO rota.checkpoints VALUES (1, 1800000000000000, 'tasks', 'deadline:sleep:trial', '1801209600000000');
 INSERT INTO rota.checkpoints VALUES (1, 1800000000000000, 'tasks', 'step:welcome', '#arguments 98f03d7d3d32
 null');
@@ -1012,7 +1040,7 @@ INSERT INTO rota.checkpoints VALUES (11, 1800000000000000, 'tasks', 'step:look u
 null');
 INSERT INTO rota.checkpoints VALUES (11, 1800000000000000, 'tasks', 'until:sleep:hold', 'signal:paid');
 INSERT INTO rota.checkpoints VALUES (11, 1800000000000000, 'tasks', 'waiting', 'sleep:notice');
-INSERT INTO rota.checkpoints VALUES (11, 1800000000000000, 'tasks', 'work', '["step:book", "step:look up"]');
+INSERT INTO rota.checkpoints VALUES (11, 1800000000000000, 'tasks', 'work', '["step:look up", "step:book"]');
 INSERT INTO rota.checkpoints VALUES (11, 1800000000000000, 'tasks', 'workflow', '');
 INSERT INTO rota.checkpoints VALUES (12, 1800000000000000, 'tasks', 'cancel', '');
 INSERT INTO rota.checkpoints VALUES (12, 1800000000000000, 'tasks', 'cancelled:gather:parts', '[["8", null], [null, "item 1 of gather ''parts'' was cancelled or purged"]]');
@@ -1055,7 +1083,7 @@ INSERT INTO rota.checkpoints VALUES (5, 1800000000000000, 'tasks', 'until:sleep:
 INSERT INTO rota.checkpoints VALUES (5, 1800000000000000, 'tasks', 'waiting', 'sleep:grace');
 INSERT INTO rota.checkpoints VALUES (5, 1800000000000000, 'tasks', 'workflow', '');
 INSERT INTO rota.checkpoints VALUES (6, 1800000000000000, 'tasks', 'children:finished', '[[["tasks", 20, 1]], [], "a0149c20ffa75c5c", ["double"]]');
-INSERT INTO rota.checkpoints VALUES (6, 1800000000000000, 'tasks', 'children:waiting', '[[["tasks", 36, 2]], ["number"], "df6f65f86fda12f1", ["double", "double"]]');
+INSERT INTO rota.checkpoints VALUES (6, 1800000000000000, 'tasks', 'children:waiting', '[[["tasks", 35, 2]], ["number"], "df6f65f86fda12f1", ["double", "double"]]');
 INSERT INTO rota.checkpoints VALUES (6, 1800000000000000, 'tasks', 'gather:finished', '[["2", null]]');
 INSERT INTO rota.checkpoints VALUES (6, 1800000000000000, 'tasks', 'settled:finished:0', '');
 INSERT INTO rota.checkpoints VALUES (6, 1800000000000000, 'tasks', 'waiting', 'settled:waiting:0');
@@ -1079,111 +1107,113 @@ INSERT INTO rota.checkpoints VALUES (9, 1800000000000000, 'tasks', 'workflow', '
 INSERT INTO rota.checkpoints VALUES (9, 1800000000000000, 'tasks', '~output', '000000002 000000001 000000023 000000024');
 INSERT INTO rota.checkpoints VALUES (9, 1800000000000000, 'tasks', '~output:0', '[1,["Forty"],[]]');
 INSERT INTO rota.checkpoints VALUES (9, 1800000000000000, 'tasks', '~output:1', '[1,[],["thinking"]]');
-INSERT INTO rota.dirty_groups VALUES ('calls', 'callsx', 31, NULL, true, 0, '{"3": [1800000033000000, 103]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('calls', 'callsx', 32, NULL, true, 0, '{"3": [1800000033000000, 101]}', 1800000033000000);
 INSERT INTO rota.dirty_groups VALUES ('celery', 'celerydelayed', 9, NULL, false, 1, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('events', 'eventsbob', 43, NULL, true, 0, '{"0": [1800000033000000, 112]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('events', 'eventsbob', 44, NULL, true, 0, '{"0": [1800000033000000, 110]}', 1800000033000000);
 INSERT INTO rota.dirty_groups VALUES ('rota.bindings', 'rota.bindings12ae32cb1ec02d01eda3581b127c1fee', 7, NULL, false, 1, NULL, NULL);
 INSERT INTO rota.dirty_groups VALUES ('rota.bindings', 'rota.bindings207e03147c42bbcfede1f98159ba1335', 8, NULL, false, 1, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 20, NULL, true, 0, '{"0": [1800000033000000, 92]}', 1800000033000000);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 23, NULL, false, -1, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 21, NULL, true, 0, '{"0": [1800000033000000, 93]}', 1800000033000000);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 24, NULL, true, 0, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 25, NULL, false, -1, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsc', 22, NULL, true, 0, '{"0": [1800000033000000, 94]}', 1800000033000000);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsd', 26, NULL, true, 0, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('rota.bindings', 'rota.bindingsconsumer mails', 10, NULL, true, 0, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 21, NULL, true, 0, '{"0": [1800000033000000, 90]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 24, NULL, false, -1, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 22, NULL, true, 0, '{"0": [1800000033000000, 91]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 25, NULL, true, 0, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 26, NULL, false, -1, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsc', 23, NULL, true, 0, '{"0": [1800000033000000, 92]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsd', 27, NULL, true, 0, NULL, NULL);
 INSERT INTO rota.finished_jobs VALUES (10, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'tasks', 'done', 180259200000000000000000000000000010, NULL, NULL, 3, NULL, NULL, NULL, NULL, 'invoice', '{"rota-task":"invoice"}', '{"order":{"id":1,"total":"0.10","due":"2027-01-01"},"extra":null}', NULL, NULL, NULL, NULL, '{"id":1,"total":"0.10","due":"2027-01-01"}', NULL);
-INSERT INTO rota.finished_jobs VALUES (114, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000114, NULL, NULL, 1, NULL, 113, NULL, NULL, NULL, NULL, '1', NULL, NULL, NULL, NULL, NULL, NULL);
-INSERT INTO rota.finished_jobs VALUES (115, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000115, NULL, NULL, 1, NULL, 113, NULL, NULL, NULL, NULL, '2', NULL, NULL, NULL, NULL, NULL, NULL);
-INSERT INTO rota.finished_jobs VALUES (124, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'dead', NULL, NULL, NULL, 1, NULL, 122, NULL, NULL, NULL, NULL, '6', 'no such part', 'no such part', '[{"at": 1800000033000000, "error": "no such part", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
+INSERT INTO rota.finished_jobs VALUES (112, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000112, NULL, NULL, 1, NULL, 111, NULL, NULL, NULL, NULL, '1', NULL, NULL, NULL, NULL, NULL, NULL);
+INSERT INTO rota.finished_jobs VALUES (113, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000113, NULL, NULL, 1, NULL, 111, NULL, NULL, NULL, NULL, '2', NULL, NULL, NULL, NULL, NULL, NULL);
+INSERT INTO rota.finished_jobs VALUES (122, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'dead', NULL, NULL, NULL, 1, NULL, 120, NULL, NULL, NULL, NULL, '6', 'no such part', 'no such part', '[{"at": 1800000033000000, "error": "no such part", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
 INSERT INTO rota.finished_jobs VALUES (21, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 1576800000000000, 0, false, 'tasks', 'done', 337680000000000000000000000000000021, NULL, NULL, 3, NULL, 20, NULL, NULL, 'double', '{"rota-parent":"0 6 tasks","rota-task":"double"}', '{"number":1}', NULL, NULL, NULL, NULL, '2', NULL);
 INSERT INTO rota.finished_jobs VALUES (29, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 1576800000000000, 0, false, 'tasks', 'done', 337680000000000000000000000000000029, NULL, NULL, 3, NULL, 28, NULL, NULL, 'double', '{"rota-parent":"0 12 tasks","rota-task":"double"}', '{"number":4}', NULL, NULL, NULL, NULL, '8', NULL);
-INSERT INTO rota.finished_jobs VALUES (37, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 1576800000000000, 0, false, 'tasks', 'done', 337680000000000000000000000000000037, NULL, NULL, 3, NULL, 36, NULL, NULL, 'double', '{"rota-parent":"0 6 tasks","rota-task":"double"}', '{"number":2}', NULL, NULL, NULL, NULL, '4', NULL);
-INSERT INTO rota.finished_jobs VALUES (46, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'default', 'done', 180259200000000000000000000000000046, NULL, NULL, 1, NULL, NULL, NULL, NULL, 'releases.applications.add', '{"django-task":"tttttttttttttttttttttttt","rota-task":"releases.applications.add"}', '{"args":[1],"kwargs":{"b":2},"enqueued_at":1800000000.0}', NULL, NULL, NULL, NULL, '{"return_value":3,"started_at":1800000000.0,"worker_id":"worker"}', NULL);
-INSERT INTO rota.finished_jobs VALUES (53, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'done', 180259200000000000000000000000000053, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', '{"trace":"1"}', '{"to":"ada","text":"Žluťoučký kůň '' \" \\ \n"}', NULL, NULL, NULL, NULL, '{"sent":true}', NULL);
-INSERT INTO rota.finished_jobs VALUES (55, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000055, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '0', 'Traceback
+INSERT INTO rota.finished_jobs VALUES (36, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 1576800000000000, 0, false, 'tasks', 'done', 337680000000000000000000000000000036, NULL, NULL, 3, NULL, 35, NULL, NULL, 'double', '{"rota-parent":"0 6 tasks","rota-task":"double"}', '{"number":2}', NULL, NULL, NULL, NULL, '4', NULL);
+INSERT INTO rota.finished_jobs VALUES (44, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'default', 'done', 180259200000000000000000000000000044, NULL, NULL, 1, NULL, NULL, NULL, NULL, 'releases.applications.add', '{"django-task":"tttttttttttttttttttttttt","rota-task":"releases.applications.add"}', '{"args":[1],"kwargs":{"b":2},"enqueued_at":1800000000.0}', NULL, NULL, NULL, NULL, '{"return_value":3,"started_at":1800000000.0,"worker_id":"worker"}', NULL);
+INSERT INTO rota.finished_jobs VALUES (51, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'done', 180259200000000000000000000000000051, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', '{"trace":"1"}', '{"to":"ada","text":"Žluťoučký kůň '' \" \\ \n"}', NULL, NULL, NULL, NULL, '{"sent":true}', NULL);
+INSERT INTO rota.finished_jobs VALUES (53, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000053, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '0', 'Traceback
 OSError: mailbox 0 is full', 'Traceback', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 0 is full", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
-INSERT INTO rota.finished_jobs VALUES (57, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000057, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '1', 'Traceback
+INSERT INTO rota.finished_jobs VALUES (55, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000055, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '1', 'Traceback
 OSError: mailbox 1 is full', 'Traceback', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 1 is full", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
-INSERT INTO rota.finished_jobs VALUES (59, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000059, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '2', 'Traceback
+INSERT INTO rota.finished_jobs VALUES (57, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000057, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '2', 'Traceback
 OSError: mailbox 2 is full', 'Traceback', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 2 is full", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
-INSERT INTO rota.finished_jobs VALUES (61, 1800000000000000, 1800000000000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603100000000000000000000000061, NULL, NULL, 1, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"last lease expired"', 'max attempts exceeded', 'max attempts exceeded', NULL, NULL, NULL, 'max attempts exceeded');
-INSERT INTO rota.finished_jobs VALUES (65, 1800000000000000, 1800000000000000, 1800000031000000, 2, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603100000000000000000000000065, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"retried"', 'Traceback
+INSERT INTO rota.finished_jobs VALUES (59, 1800000000000000, 1800000000000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603100000000000000000000000059, NULL, NULL, 1, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"last lease expired"', 'max attempts exceeded', 'max attempts exceeded', NULL, NULL, NULL, 'max attempts exceeded');
+INSERT INTO rota.finished_jobs VALUES (63, 1800000000000000, 1800000000000000, 1800000031000000, 2, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603100000000000000000000000063, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"retried"', 'Traceback
 TimeoutError: no answer', 'Traceback', '[{"at": 1800000031000000, "error": "Traceback\nTimeoutError: no answer", "attempt": 2, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'max attempts exceeded');
-INSERT INTO rota.finished_jobs VALUES (75, 1800000031000000, 1800000031000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603300000000000000000000000075, NULL, 1800000032000000, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"expired"', 'expired', 'expired', NULL, NULL, NULL, 'expired');
-INSERT INTO rota.finished_jobs VALUES (81, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 0, false, 'steps', 'dead', 180777603300000000000000000000000081, 'b', NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",0]', 'the step is wrong', 'the step is wrong', '[{"at": 1800000033000000, "error": "the step is wrong", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
-INSERT INTO rota.groups VALUES ('callsx', 29, 'calls', 4, 98, -29999819999996699999999999999999999999902, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('callsy', 30, 'calls', 4, 102, -29999819999996699999999999999999999999898, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('eventsada', 42, 'events', 3, 105, 107, '{"0": [1800000033000000, 111]}', 0, NULL);
-INSERT INTO rota.groups VALUES ('eventsbob', 39, 'events', 3, 106, 106, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('stepsa', 16, 'steps', 3, 80, 80, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('stepsb', 17, 'steps', 3, 81, 81, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('stepsc', 18, 'steps', 3, 82, 82, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('stepsd', 19, 'steps', 3, 83, 83, NULL, 0, NULL);
+INSERT INTO rota.finished_jobs VALUES (73, 1800000031000000, 1800000031000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603300000000000000000000000073, NULL, 1800000032000000, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"expired"', 'expired', 'expired', NULL, NULL, NULL, 'expired');
+INSERT INTO rota.finished_jobs VALUES (79, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 0, false, 'steps', 'dead', 180777603300000000000000000000000079, 'b', NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",0]', 'the step is wrong', 'the step is wrong', '[{"at": 1800000033000000, "error": "the step is wrong", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
+INSERT INTO rota.groups VALUES ('callsx', 30, 'calls', 4, 96, -29999819999996699999999999999999999999904, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('callsy', 31, 'calls', 4, 100, -29999819999996699999999999999999999999900, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('eventsada', 43, 'events', 3, 103, 105, '{"0": [1800000033000000, 109]}', 0, NULL);
+INSERT INTO rota.groups VALUES ('eventsbob', 40, 'events', 3, 104, 104, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsa', 17, 'steps', 3, 78, 78, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsb', 18, 'steps', 3, 79, 79, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsc', 19, 'steps', 3, 80, 80, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsd', 20, 'steps', 3, 81, 81, NULL, 0, NULL);
 INSERT INTO rota.jobs VALUES (1, 1801209600000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180120960000000000000000000000000001, NULL, NULL, NULL, 14, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'trial', '{"rota-task":"trial"}', '{"name":"ada"}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (100, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 1, false, false, false, false, 'calls', 'blocked', -9999819999996699999999999999999999999900, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (101, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, false, 'calls', 'blocked', -19999819999996699999999999999999999999899, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (102, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 3, false, false, false, false, 'calls', 'ready', -29999819999996699999999999999999999999898, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",3]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (104, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'paused', 'ready', 180000003300000000000000000000000104, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '"later"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (105, 1800000093000000, 1800000033000000, 1, 0, 30000000, 5000000, 0, 0, false, false, false, false, 'events', 'parked', 180000009300000100000000000000000105, 'eventsada', 'ada', NULL, 111, 1800000033000000, 1800000063000000, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":0}', NULL, NULL, '[{"at": 1800000033000000, "error": "failed", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL);
-INSERT INTO rota.jobs VALUES (106, 1800000033000000, 1800000033000000, 1, 0, 30000000, 5000000, 0, 2, false, false, false, false, 'events', 'running', 180000006300000100000000000000000106, 'eventsbob', 'bob', 'worker', 112, 1800000033000000, 1800000063000000, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":0}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (107, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 0, false, false, false, false, 'events', 'blocked', 107, 'eventsada', 'ada', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":1}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (108, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 2, false, false, false, false, 'events', 'blocked', 108, 'eventsbob', 'bob', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":1}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (109, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 0, false, false, false, false, 'events', 'blocked', 109, 'eventsada', 'ada', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":2}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (11, 1800777600000000, 1800000000000000, 0, 2, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180077760000000000000000000000000011, NULL, NULL, NULL, 43, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'book', '{"rota-task":"book"}', '{"room":"a"}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (110, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 2, false, false, false, false, 'events', 'blocked', 110, 'eventsbob', 'bob', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":2}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (118, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'parts', 'running', 180000033300000100000000000000000118, NULL, NULL, 'worker', 125, 1800000033000000, 1800000333000000, NULL, 1, NULL, NULL, NULL, NULL, NULL, '{"rota-batch": "113"}', '"sum"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (12, 1800950400000000, 1800000000000000, 0, 2, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180095040000000000000000000000000012, NULL, NULL, NULL, 44, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'trip', '{"rota-task":"trip"}', '{}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (120, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'parts', 'running', 180000033300000100000000000000000120, NULL, NULL, 'worker', 126, 1800000033000000, 1800000333000000, NULL, 1, NULL, 119, NULL, NULL, NULL, NULL, '3', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (121, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000121, NULL, NULL, 'worker', 127, 1800000033000000, 1800000333000000, NULL, 1, NULL, 119, NULL, NULL, NULL, NULL, '4', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (123, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000123, NULL, NULL, 'worker', 128, 1800000033000000, 1800000333000000, NULL, 1, NULL, 122, NULL, NULL, NULL, NULL, '5', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (100, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 3, false, false, false, false, 'calls', 'ready', -29999819999996699999999999999999999999900, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",3]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (102, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'paused', 'ready', 180000003300000000000000000000000102, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '"later"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (103, 1800000093000000, 1800000033000000, 1, 0, 30000000, 5000000, 0, 0, false, false, false, false, 'events', 'parked', 180000009300000100000000000000000103, 'eventsada', 'ada', NULL, 109, 1800000033000000, 1800000063000000, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":0}', NULL, NULL, '[{"at": 1800000033000000, "error": "failed", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL);
+INSERT INTO rota.jobs VALUES (104, 1800000033000000, 1800000033000000, 1, 0, 30000000, 5000000, 0, 2, false, false, false, false, 'events', 'running', 180000006300000100000000000000000104, 'eventsbob', 'bob', 'worker', 110, 1800000033000000, 1800000063000000, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":0}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (105, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 0, false, false, false, false, 'events', 'blocked', 105, 'eventsada', 'ada', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":1}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (106, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 2, false, false, false, false, 'events', 'blocked', 106, 'eventsbob', 'bob', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":1}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (107, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 0, false, false, false, false, 'events', 'blocked', 107, 'eventsada', 'ada', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":2}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (108, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 2, false, false, false, false, 'events', 'blocked', 108, 'eventsbob', 'bob', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":2}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (11, 1800777600000000, 1800000000000000, 0, 2, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180077760000000000000000000000000011, NULL, NULL, NULL, 41, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'book', '{"rota-task":"book"}', '{"room":"a"}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (116, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'parts', 'running', 180000033300000100000000000000000116, NULL, NULL, 'worker', 123, 1800000033000000, 1800000333000000, NULL, 1, NULL, NULL, NULL, NULL, NULL, '{"rota-batch": "111"}', '"sum"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (118, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'parts', 'running', 180000033300000100000000000000000118, NULL, NULL, 'worker', 124, 1800000033000000, 1800000333000000, NULL, 1, NULL, 117, NULL, NULL, NULL, NULL, '3', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (119, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000119, NULL, NULL, 'worker', 125, 1800000033000000, 1800000333000000, NULL, 1, NULL, 117, NULL, NULL, NULL, NULL, '4', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (12, 1800950400000000, 1800000000000000, 0, 2, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180095040000000000000000000000000012, NULL, NULL, NULL, 42, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'trip', '{"rota-task":"trip"}', '{}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (121, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000121, NULL, NULL, 'worker', 126, 1800000033000000, 1800000333000000, NULL, 1, NULL, 120, NULL, NULL, NULL, NULL, '5', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (13, 1800000000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'ready', 180000000000000000000000000000000013, NULL, NULL, NULL, 31, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'book', '{"rota-task":"book"}', '{"room":"b"}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (133, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000133, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (136, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'invoices', 'ready', 180000003300000000000000000000000136, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, 0, NULL, NULL, '"first"', 'no such customer', 'no such customer', '[{"at": 1800000033000000, "error": "no such customer", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL);
-INSERT INTO rota.jobs VALUES (138, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'invoices', 'ready', 180000003300000000000000000000000138, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'invoice', 0, NULL, NULL, '"second"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (131, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000131, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (134, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'invoices', 'ready', 180000003300000000000000000000000134, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, 0, NULL, NULL, '"first"', 'no such customer', 'no such customer', '[{"at": 1800000033000000, "error": "no such customer", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL);
+INSERT INTO rota.jobs VALUES (136, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'invoices', 'ready', 180000003300000000000000000000000136, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'invoice', 0, NULL, NULL, '"second"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (2, 1800864000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180086400000000000000000000000000002, NULL, NULL, NULL, 15, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'hold', '{"rota-task":"hold"}', '{"name":"awaiting","days":0}', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (3, 1800864000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180086400000000000000000000000000003, NULL, NULL, NULL, 16, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'hold', '{"rota-task":"hold"}', '{"name":"timing out","days":0}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (38, 1800604800000000, 1800000000000000, 0, 0, 300000000, 5000000, 1576800000000000, 0, true, false, false, false, 'tasks', 'scheduled', 180060480000000000000000000000000038, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, 36, NULL, NULL, 'double', '{"rota-parent":"1 6 tasks","rota-task":"double"}', '{"number":3}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (37, 1800604800000000, 1800000000000000, 0, 0, 300000000, 5000000, 1576800000000000, 0, true, false, false, false, 'tasks', 'scheduled', 180060480000000000000000000000000037, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, 35, NULL, NULL, 'double', '{"rota-parent":"1 6 tasks","rota-task":"double"}', '{"number":3}', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (4, 1800518400000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180051840000000000000000000000000004, NULL, NULL, NULL, 17, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'hold', '{"rota-task":"hold"}', '{"name":"unread","days":6}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (45, 1800000000000000, 1800000000000000, 0, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'tasks', 'ready', 180000000000000000000000000000000045, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, 'invoice', '{"rota-task":"invoice"}', '{"order":{"id":2,"total":"9.90","due":"2027-02-01"},"extra":{"__tuple__":[{"__bytes__":"/w=="},{"__uuid__":"00000000-0000-0000-0000-000000000001"}]}}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (48, 1800000000000000, 1800000000000000, 0, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'default', 'ready', 180000000000000000000000000000000048, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 1, NULL, NULL, NULL, NULL, 'releases.applications.add', '{"django-task":"tttttttttttttttttttttttt","rota-task":"releases.applications.add"}', '{"args":[3],"kwargs":{"b":4},"enqueued_at":1800000000.0}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (49, 4953600000000000, 1800000000000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'rota.bindings', 'scheduled', 495360000000000000000000000000000049, 'rota.bindings12ae32cb1ec02d01eda3581b127c1fee', '12ae32cb1ec02d01eda3581b127c1fee', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, '514c5805e701b2230015ebbe276060a3', 0, 'bf3d6408e81c5a311f670c9cad946802', NULL, '["","direct","celery","celery"]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (43, 1800000000000000, 1800000000000000, 0, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'tasks', 'ready', 180000000000000000000000000000000043, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, 'invoice', '{"rota-task":"invoice"}', '{"order":{"id":2,"total":"9.90","due":"2027-02-01"},"extra":{"__tuple__":[{"__bytes__":"/w=="},{"__uuid__":"00000000-0000-0000-0000-000000000001"}]}}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (46, 1800000000000000, 1800000000000000, 0, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'default', 'ready', 180000000000000000000000000000000046, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 1, NULL, NULL, NULL, NULL, 'releases.applications.add', '{"django-task":"tttttttttttttttttttttttt","rota-task":"releases.applications.add"}', '{"args":[3],"kwargs":{"b":4},"enqueued_at":1800000000.0}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (47, 4953600000000000, 1800000000000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'rota.bindings', 'scheduled', 495360000000000000000000000000000047, 'rota.bindings12ae32cb1ec02d01eda3581b127c1fee', '12ae32cb1ec02d01eda3581b127c1fee', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, '514c5805e701b2230015ebbe276060a3', 0, 'bf3d6408e81c5a311f670c9cad946802', NULL, '["","direct","celery","celery"]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (48, 4953600000000000, 1800000000000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'rota.bindings', 'scheduled', 495360000000000000000000000000000048, 'rota.bindings207e03147c42bbcfede1f98159ba1335', '207e03147c42bbcfede1f98159ba1335', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, '5c11fe842bfc3df5fff191750fd27e7a', 0, 'bf3d6408e81c5a311f670c9cad946802', NULL, '["feeds","topic","news.#","celery"]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (49, 1800000000000000, 1800000000000000, 0, 0, 30000000, 5000000, 0, -6, false, false, false, false, 'celery', 'ready', 60000180000000000000000000000000000000049, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 20, NULL, NULL, '00000000000000000000000000000001', 1800000300000000, 'shop.charge', NULL, '{"body": "W1s0Ml0sIHt9LCB7fV0=", "content-type": "application/json", "content-encoding": "utf-8", "headers": {"task": "shop.charge", "id": "before"}, "properties": {"correlation_id": "before", "delivery_mode": 2, "priority": 3, "delivery_info": {"exchange": "feeds", "routing_key": "news.world"}, "body_encoding": "base64", "delivery_tag": "tag"}}', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (5, 1800864000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180086400000000000000000000000000005, NULL, NULL, NULL, 18, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'remind', '{"rota-task":"remind"}', '{}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (50, 4953600000000000, 1800000000000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'rota.bindings', 'scheduled', 495360000000000000000000000000000050, 'rota.bindings207e03147c42bbcfede1f98159ba1335', '207e03147c42bbcfede1f98159ba1335', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, '5c11fe842bfc3df5fff191750fd27e7a', 0, 'bf3d6408e81c5a311f670c9cad946802', NULL, '["feeds","topic","news.#","celery"]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (51, 1800000000000000, 1800000000000000, 0, 0, 30000000, 5000000, 0, -6, false, false, false, false, 'celery', 'ready', 60000180000000000000000000000000000000051, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 20, NULL, NULL, '00000000000000000000000000000001', 1800000300000000, 'shop.charge', NULL, '{"body": "W1s0Ml0sIHt9LCB7fV0=", "content-type": "application/json", "content-encoding": "utf-8", "headers": {"task": "shop.charge", "id": "before"}, "properties": {"correlation_id": "before", "delivery_mode": 2, "priority": 3, "delivery_info": {"exchange": "feeds", "routing_key": "news.world"}, "body_encoding": "base64", "delivery_tag": "tag"}}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (52, 4102444800000000, 1800000000000000, 0, 0, 30000000, 5000000, 0, -5, false, false, false, false, 'celery', 'scheduled', 410244480000000000000000000000000052, 'celerydelayed', 'delayed', NULL, NULL, NULL, NULL, NULL, 20, NULL, NULL, '00000000000000000000000000000002', 1800000300000000, 'shop.charge', NULL, '{"body": "W1s0Ml0sIHt9LCB7fV0=", "content-type": "application/json", "content-encoding": "utf-8", "headers": {"task": "shop.charge", "id": "delayed", "eta": "2100-01-01T00:00:00+00:00"}, "properties": {"correlation_id": "delayed", "delivery_mode": 2, "priority": 3, "delivery_info": {"exchange": "feeds", "routing_key": "news.world"}, "body_encoding": "base64", "delivery_tag": "tag"}}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (6, 1800003600000000, 1800000000000000, 0, 2, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180000360000000000000000000000000006, NULL, NULL, NULL, 35, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'total', '{"rota-task":"total"}', '{}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (63, 1800000331000000, 1800000000000000, 1, 1, 300000000, 60000000, 2592000000000, 0, false, false, false, true, 'mails', 'scheduled', 180000033100000000000000000000000063, NULL, NULL, NULL, 68, 1800000031000000, 1800000331000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"first lease expired"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (67, 1800000631000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'scheduled', 180000063100000000000000000000000067, NULL, NULL, NULL, 70, 1800000031000000, 1800000331000000, NULL, 2, 7776000000000, NULL, 'retried', 1800086431000000, NULL, NULL, '"retried"', 'Traceback
+INSERT INTO rota.jobs VALUES (50, 4102444800000000, 1800000000000000, 0, 0, 30000000, 5000000, 0, -5, false, false, false, false, 'celery', 'scheduled', 410244480000000000000000000000000050, 'celerydelayed', 'delayed', NULL, NULL, NULL, NULL, NULL, 20, NULL, NULL, '00000000000000000000000000000002', 1800000300000000, 'shop.charge', NULL, '{"body": "W1s0Ml0sIHt9LCB7fV0=", "content-type": "application/json", "content-encoding": "utf-8", "headers": {"task": "shop.charge", "id": "delayed", "eta": "2100-01-01T00:00:00+00:00"}, "properties": {"correlation_id": "delayed", "delivery_mode": 2, "priority": 3, "delivery_info": {"exchange": "feeds", "routing_key": "news.world"}, "body_encoding": "base64", "delivery_tag": "tag"}}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (6, 1800003600000000, 1800000000000000, 0, 2, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180000360000000000000000000000000006, NULL, NULL, NULL, 34, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'total', '{"rota-task":"total"}', '{}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (61, 1800000331000000, 1800000000000000, 1, 1, 300000000, 60000000, 2592000000000, 0, false, false, false, true, 'mails', 'scheduled', 180000033100000000000000000000000061, NULL, NULL, NULL, 66, 1800000031000000, 1800000331000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"first lease expired"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (65, 1800000631000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'scheduled', 180000063100000000000000000000000065, NULL, NULL, NULL, 68, 1800000031000000, 1800000331000000, NULL, 2, 7776000000000, NULL, 'retried', 1800086431000000, NULL, NULL, '"retried"', 'Traceback
 TimeoutError: no answer', 'Traceback', '[{"at": 1800000031000000, "error": "Traceback\nTimeoutError: no answer", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL);
+INSERT INTO rota.jobs VALUES (69, 1800000031000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'running', 180000063100000100000000000000000069, NULL, NULL, 'worker', 70, 1800000031000000, 1800000631000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"running"', NULL, NULL, NULL, '[0.5, "half"]');
 INSERT INTO rota.jobs VALUES (7, 1800432000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180043200000000000000000000000000007, NULL, NULL, NULL, 22, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'count', '{"rota-task":"count"}', '{}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (71, 1800000031000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'running', 180000063100000100000000000000000071, NULL, NULL, 'worker', 72, 1800000031000000, 1800000631000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"running"', NULL, NULL, NULL, '[0.5, "half"]');
-INSERT INTO rota.jobs VALUES (73, 1800000031000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'running', 180000003200000100000000000000000073, NULL, NULL, 'worker', 74, 1800000031000000, 1800000032000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"abandoned"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (76, 1800000033000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000076, NULL, NULL, NULL, NULL, NULL, NULL, 1800000093000000, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"expires"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (77, 1800000153000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, -3, false, false, false, false, 'mails', 'scheduled', 180000015300000000000000000000000077, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"delayed"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (78, 1800000033000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 7, false, false, false, false, 'mails', 'ready', -69999819999996699999999999999999999999922, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, 'once', NULL, NULL, NULL, '"urgent"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (79, 1800043200000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'scheduled', 180004320000000000000000000000000079, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"plain"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (71, 1800000031000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'running', 180000003200000100000000000000000071, NULL, NULL, 'worker', 72, 1800000031000000, 1800000032000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"abandoned"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (74, 1800000033000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000074, NULL, NULL, NULL, NULL, NULL, NULL, 1800000093000000, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"expires"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (75, 1800000153000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, -3, false, false, false, false, 'mails', 'scheduled', 180000015300000000000000000000000075, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"delayed"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (76, 1800000033000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 7, false, false, false, false, 'mails', 'ready', -69999819999996699999999999999999999999924, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, 'once', NULL, NULL, NULL, '"urgent"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (77, 1800043200000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'scheduled', 180004320000000000000000000000000077, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"plain"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (8, 1800691200000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180069120000000000000000000000000008, NULL, NULL, NULL, 23, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'fall_back', '{"rota-task":"fall_back"}', '{}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (82, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'running', 180000033300000100000000000000000082, 'stepsc', 'c', 'worker', 94, 1800000033000000, 1800000333000000, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["c",0]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (83, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'ready', 180000003300000000000000000000000083, 'stepsd', 'd', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["d",0]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (84, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 84, 'stepsa', 'a', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["a",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (85, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 85, 'stepsb', 'b', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (86, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 86, 'stepsc', 'c', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["c",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (87, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 87, 'stepsd', 'd', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["d",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (88, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 88, 'stepsa', 'a', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["a",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (89, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 89, 'stepsb', 'b', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (80, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'running', 180000033300000100000000000000000080, 'stepsc', 'c', 'worker', 92, 1800000033000000, 1800000333000000, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["c",0]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'ready', 180000003300000000000000000000000081, 'stepsd', 'd', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["d",0]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (82, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 82, 'stepsa', 'a', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["a",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (83, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 83, 'stepsb', 'b', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (84, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 84, 'stepsc', 'c', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["c",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (85, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 85, 'stepsd', 'd', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["d",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (86, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 86, 'stepsa', 'a', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["a",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (87, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 87, 'stepsb', 'b', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (88, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 88, 'stepsc', 'c', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["c",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (89, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 89, 'stepsd', 'd', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["d",2]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (9, 1800432000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180043200000000000000000000000000009, NULL, NULL, NULL, 24, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'answer', '{"rota-task":"answer"}', '{}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (90, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 90, 'stepsc', 'c', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["c",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (91, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 91, 'stepsd', 'd', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["d",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (95, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000095, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",0]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (96, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 1, false, false, false, false, 'calls', 'blocked', -9999819999996699999999999999999999999904, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (97, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, false, 'calls', 'blocked', -19999819999996699999999999999999999999903, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (98, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 3, false, false, false, false, 'calls', 'running', 180000033300000100000000000000000098, 'callsx', 'x', 'worker', 103, 1800000033000000, 1800000333000000, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",3]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (99, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000099, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",0]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (93, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000093, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",0]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (94, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 1, false, false, false, false, 'calls', 'blocked', -9999819999996699999999999999999999999906, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (95, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, false, 'calls', 'blocked', -19999819999996699999999999999999999999905, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (96, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 3, false, false, false, false, 'calls', 'running', 180000033300000100000000000000000096, 'callsx', 'x', 'worker', 101, 1800000033000000, 1800000333000000, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",3]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (97, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000097, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",0]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (98, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 1, false, false, false, false, 'calls', 'blocked', -9999819999996699999999999999999999999902, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (99, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, false, 'calls', 'blocked', -19999819999996699999999999999999999999901, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",2]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 3, 1, '902035acde1315d7', '2027-01-05 10:02:26.865122+00', false, '2027-01-05 10:02:26.710011+00', 16386);
+INSERT INTO rota.meta VALUES (true, 4, 1, '7f77940ed3cbfd41', '2027-01-05 12:42:10.89084+00', false, '2027-01-05 12:42:10.695078+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
-INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 81 died: the step is wrong');
+INSERT INTO rota.pauses VALUES ('rota.bindings', 'consumer mails', 1800000031000000, 1800000091000000, NULL);
+INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 79 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.queues VALUES ('calls', '{"max_running":5,"max_running_per_group":2,"rate_per_group":"1/s","limits":["api"]}', false, false, false, 3, 2, 1000000, 1, '{own:calls,shared:api}');
 INSERT INTO rota.queues VALUES ('events', '{"on_dead":"pause","transport":true,"max_attempts":2}', true, true, true, 2, 1, NULL, NULL, NULL);
@@ -1194,114 +1224,115 @@ INSERT INTO rota.ready_samples VALUES ('hour', 1800000000000000, 'mails', 3);
 INSERT INTO rota.ready_samples VALUES ('hour', 1800000000000000, 'steps', 9);
 INSERT INTO rota.ready_samples VALUES ('minute', 1800000000000000, 'mails', 3);
 INSERT INTO rota.ready_samples VALUES ('minute', 1800000000000000, 'steps', 9);
-INSERT INTO rota.scan_cursors VALUES ('default', 6, '851', '{}', 1);
-INSERT INTO rota.scan_cursors VALUES ('mails', 11, '892', '{}', 8);
-INSERT INTO rota.scan_cursors VALUES ('tasks', 5, '844', '{}', 8);
-INSERT INTO rota.scan_ranges VALUES ('844', 0, 0, 'tasks', 'finished_jobs', 180259200000000000000000000000000010, 180259200000000000000000000000000010);
-INSERT INTO rota.scan_ranges VALUES ('844', 0, 0, 'tasks', 'finished_jobs', 337680000000000000000000000000000021, 337680000000000000000000000000000021);
-INSERT INTO rota.scan_ranges VALUES ('844', 0, 0, 'tasks', 'finished_jobs', 337680000000000000000000000000000029, 337680000000000000000000000000000029);
-INSERT INTO rota.scan_ranges VALUES ('844', 0, 0, 'tasks', 'finished_jobs', 337680000000000000000000000000000037, 337680000000000000000000000000000037);
-INSERT INTO rota.scan_ranges VALUES ('844', 0, 0, 'tasks', 'scheduled', 180000360000000000000000000000000006, 180008640000000000000000000000000030);
-INSERT INTO rota.scan_ranges VALUES ('844', 0, 0, 'tasks', 'scheduled', 180043200000000000000000000000000007, 180095040000000000000000000000000012);
-INSERT INTO rota.scan_ranges VALUES ('844', 0, 0, 'tasks', 'scheduled', 180120960000000000000000000000000001, 180120960000000000000000000000000001);
-INSERT INTO rota.scan_ranges VALUES ('844', 0, 0, 'tasks', 'scheduled', 180259200000000000000000000000000013, 180259200000000000000000000000000013);
-INSERT INTO rota.scan_ranges VALUES ('845', 1, 0, 'tasks', 'ready', 180000000000000000000000000000000013, 180000000000000000000000000000000013);
-INSERT INTO rota.scan_ranges VALUES ('845', 1, 0, 'tasks', 'scheduled', 180259200000000000000000000000000013, 180259200000000000000000000000000013);
-INSERT INTO rota.scan_ranges VALUES ('847', 1, 0, 'tasks', 'ready', 180000000000000000000000000000000045, 180000000000000000000000000000000045);
-INSERT INTO rota.scan_ranges VALUES ('851', 0, 0, 'default', 'finished_jobs', 180259200000000000000000000000000046, 180259200000000000000000000000000046);
-INSERT INTO rota.scan_ranges VALUES ('852', 1, 0, 'default', 'ready', 180000000000000000000000000000000048, 180000000000000000000000000000000048);
-INSERT INTO rota.scan_ranges VALUES ('853', 1, 0, 'rota.bindings', 'dirty_groups', 7, 7);
-INSERT INTO rota.scan_ranges VALUES ('853', 1, 0, 'rota.bindings', 'scheduled', 495360000000000000000000000000000049, 495360000000000000000000000000000049);
-INSERT INTO rota.scan_ranges VALUES ('855', 1, 0, 'rota.bindings', 'dirty_groups', 8, 8);
-INSERT INTO rota.scan_ranges VALUES ('855', 1, 0, 'rota.bindings', 'scheduled', 495360000000000000000000000000000050, 495360000000000000000000000000000050);
-INSERT INTO rota.scan_ranges VALUES ('857', 1, -6, 'celery', 'ready', 60000180000000000000000000000000000000051, 60000180000000000000000000000000000000051);
-INSERT INTO rota.scan_ranges VALUES ('859', 1, 0, 'celery', 'dirty_groups', 9, 9);
-INSERT INTO rota.scan_ranges VALUES ('859', 1, 0, 'celery', 'scheduled', 410244480000000000000000000000000052, 410244480000000000000000000000000052);
-INSERT INTO rota.scan_ranges VALUES ('892', 0, 0, 'mails', 'finished_jobs', 180259200000000000000000000000000053, 180259200000000000000000000000000053);
-INSERT INTO rota.scan_ranges VALUES ('892', 0, 0, 'mails', 'finished_jobs', 180777600000000000000000000000000055, 180777600000000000000000000000000059);
-INSERT INTO rota.scan_ranges VALUES ('892', 0, 0, 'mails', 'finished_jobs', 180777603100000000000000000000000061, 180777603100000000000000000000000065);
-INSERT INTO rota.scan_ranges VALUES ('892', 0, 0, 'mails', 'finished_jobs', 180777603300000000000000000000000075, 180777603300000000000000000000000075);
-INSERT INTO rota.scan_ranges VALUES ('892', 0, 0, 'mails', 'running', 180000003200000100000000000000000073, 180000003200000100000000000000000073);
-INSERT INTO rota.scan_ranges VALUES ('892', 0, 0, 'mails', 'running', 180000063100000100000000000000000071, 180000063100000100000000000000000071);
-INSERT INTO rota.scan_ranges VALUES ('892', 0, 0, 'mails', 'scheduled', 180000033100000000000000000000000063, 180000033100000000000000000000000063);
-INSERT INTO rota.scan_ranges VALUES ('892', 0, 0, 'mails', 'scheduled', 180000063100000000000000000000000067, 180000063100000000000000000000000067);
-INSERT INTO rota.scan_ranges VALUES ('893', 1, 0, 'mails', 'expiring', 180000009300000000000000000000000076, 180000009300000000000000000000000076);
-INSERT INTO rota.scan_ranges VALUES ('893', 1, 0, 'mails', 'ready', 180000003300000000000000000000000076, 180000003300000000000000000000000076);
-INSERT INTO rota.scan_ranges VALUES ('894', 1, 0, 'mails', 'scheduled', 180000015300000000000000000000000077, 180000015300000000000000000000000077);
-INSERT INTO rota.scan_ranges VALUES ('895', 1, 7, 'mails', 'ready', -69999819999996699999999999999999999999922, -69999819999996699999999999999999999999922);
-INSERT INTO rota.scan_ranges VALUES ('897', 1, 0, 'mails', 'scheduled', 180004320000000000000000000000000079, 180004320000000000000000000000000079);
-INSERT INTO rota.scan_ranges VALUES ('900', 12, 0, 'steps', 'blocked', 80, 91);
-INSERT INTO rota.scan_ranges VALUES ('900', 4, 0, 'steps', 'dirty_groups', 12, 15);
-INSERT INTO rota.scan_ranges VALUES ('901', 3, 0, 'steps', 'dirty_groups', 20, 22);
-INSERT INTO rota.scan_ranges VALUES ('901', 3, 0, 'steps', 'running', 180000033300000100000000000000000080, 180000033300000100000000000000000082);
-INSERT INTO rota.scan_ranges VALUES ('901', 4, 0, 'steps', 'ready', 180000003300000000000000000000000080, 180000003300000000000000000000000083);
-INSERT INTO rota.scan_ranges VALUES ('902', 1, 0, 'steps', 'dirty_groups', 23, 23);
-INSERT INTO rota.scan_ranges VALUES ('903', 1, 0, 'steps', 'dirty_groups', 24, 24);
-INSERT INTO rota.scan_ranges VALUES ('903', 1, 0, 'steps', 'dirty_groups', 25, 25);
-INSERT INTO rota.scan_ranges VALUES ('903', 1, 0, 'steps', 'finished_jobs', 180777603300000000000000000000000081, 180777603300000000000000000000000081);
-INSERT INTO rota.scan_ranges VALUES ('903', 1, 0, 'steps', 'running', 180000033300000100000000000000000081, 180000033300000100000000000000000081);
-INSERT INTO rota.scan_ranges VALUES ('904', 1, 0, 'steps', 'dirty_groups', 26, 26);
-INSERT INTO rota.scan_ranges VALUES ('906', 2, 0, 'calls', 'blocked', 180000003300000000000000000000000095, 180000003300000000000000000000000099);
-INSERT INTO rota.scan_ranges VALUES ('906', 2, 0, 'calls', 'dirty_groups', 27, 28);
-INSERT INTO rota.scan_ranges VALUES ('906', 2, 1, 'calls', 'blocked', -9999819999996699999999999999999999999904, -9999819999996699999999999999999999999900);
-INSERT INTO rota.scan_ranges VALUES ('906', 2, 2, 'calls', 'blocked', -19999819999996699999999999999999999999903, -19999819999996699999999999999999999999899);
-INSERT INTO rota.scan_ranges VALUES ('906', 2, 3, 'calls', 'blocked', -29999819999996699999999999999999999999902, -29999819999996699999999999999999999999898);
-INSERT INTO rota.scan_ranges VALUES ('907', 1, 0, 'calls', 'dirty_groups', 31, 31);
-INSERT INTO rota.scan_ranges VALUES ('907', 1, 0, 'calls', 'running', 180000033300000100000000000000000098, 180000033300000100000000000000000098);
-INSERT INTO rota.scan_ranges VALUES ('907', 2, 3, 'calls', 'ready', -29999819999996699999999999999999999999902, -29999819999996699999999999999999999999898);
-INSERT INTO rota.scan_ranges VALUES ('908', 1, 0, 'paused', 'ready', 180000003300000000000000000000000104, 180000003300000000000000000000000104);
-INSERT INTO rota.scan_ranges VALUES ('911', 1, 0, 'events', 'blocked', 105, 105);
-INSERT INTO rota.scan_ranges VALUES ('911', 1, 0, 'events', 'dirty_groups', 32, 32);
-INSERT INTO rota.scan_ranges VALUES ('912', 1, 0, 'events', 'dirty_groups', 33, 33);
-INSERT INTO rota.scan_ranges VALUES ('912', 1, 2, 'events', 'blocked', 106, 106);
-INSERT INTO rota.scan_ranges VALUES ('913', 1, 0, 'events', 'blocked', 107, 107);
-INSERT INTO rota.scan_ranges VALUES ('913', 1, 0, 'events', 'dirty_groups', 34, 34);
-INSERT INTO rota.scan_ranges VALUES ('914', 1, 0, 'events', 'dirty_groups', 35, 35);
-INSERT INTO rota.scan_ranges VALUES ('914', 1, 2, 'events', 'blocked', 108, 108);
-INSERT INTO rota.scan_ranges VALUES ('915', 1, 0, 'events', 'blocked', 109, 109);
-INSERT INTO rota.scan_ranges VALUES ('915', 1, 0, 'events', 'dirty_groups', 36, 36);
-INSERT INTO rota.scan_ranges VALUES ('916', 1, 0, 'events', 'dirty_groups', 37, 37);
-INSERT INTO rota.scan_ranges VALUES ('916', 1, 2, 'events', 'blocked', 110, 110);
-INSERT INTO rota.scan_ranges VALUES ('917', 1, 0, 'events', 'dirty_groups', 40, 40);
-INSERT INTO rota.scan_ranges VALUES ('917', 1, 0, 'events', 'ready', 105, 105);
-INSERT INTO rota.scan_ranges VALUES ('917', 1, 0, 'events', 'running', 180000006300000100000000000000000105, 180000006300000100000000000000000105);
-INSERT INTO rota.scan_ranges VALUES ('917', 1, 2, 'events', 'ready', -19999999999999999999999999999999999999894, -19999999999999999999999999999999999999894);
-INSERT INTO rota.scan_ranges VALUES ('918', 1, 0, 'events', 'dirty_groups', 41, 41);
-INSERT INTO rota.scan_ranges VALUES ('918', 1, 0, 'events', 'parked', 180000009300000100000000000000000105, 180000009300000100000000000000000105);
-INSERT INTO rota.scan_ranges VALUES ('918', 1, 0, 'events', 'running', 180000006300000100000000000000000105, 180000006300000100000000000000000105);
-INSERT INTO rota.scan_ranges VALUES ('919', 1, 0, 'events', 'dirty_groups', 43, 43);
-INSERT INTO rota.scan_ranges VALUES ('919', 1, 0, 'events', 'running', 180000006300000100000000000000000106, 180000006300000100000000000000000106);
-INSERT INTO rota.scan_ranges VALUES ('920', 2, 0, 'parts', 'ready', 180000003300000000000000000000000114, 180000003300000000000000000000000115);
-INSERT INTO rota.scan_ranges VALUES ('921', 2, 0, 'parts', 'running', 180000033300000100000000000000000114, 180000033300000100000000000000000115);
-INSERT INTO rota.scan_ranges VALUES ('922', 1, 0, 'parts', 'ready', 180000003300000000000000000000000118, 180000003300000000000000000000000118);
-INSERT INTO rota.scan_ranges VALUES ('922', 2, 0, 'parts', 'finished_jobs', 180259203300000000000000000000000114, 180259203300000000000000000000000115);
-INSERT INTO rota.scan_ranges VALUES ('923', 2, 0, 'parts', 'ready', 180000003300000000000000000000000120, 180000003300000000000000000000000121);
-INSERT INTO rota.scan_ranges VALUES ('924', 2, 0, 'parts', 'ready', 180000003300000000000000000000000123, 180000003300000000000000000000000124);
-INSERT INTO rota.scan_ranges VALUES ('925', 5, 0, 'parts', 'running', 180000033300000100000000000000000118, 180000033300000100000000000000000124);
-INSERT INTO rota.scan_ranges VALUES ('926', 1, 0, 'parts', 'running', 180000033300000100000000000000000123, 180000033300000100000000000000000123);
-INSERT INTO rota.scan_ranges VALUES ('926', 1, 0, 'parts', 'running', 180000033300000100000000000000000124, 180000033300000100000000000000000124);
-INSERT INTO rota.scan_ranges VALUES ('930', 1, 0, 'mails', 'ready', 180000003300000000000000000000000133, 180000003300000000000000000000000133);
+INSERT INTO rota.scan_cursors VALUES ('default', 6, '845', '{}', 1);
+INSERT INTO rota.scan_cursors VALUES ('mails', 12, '887', '{}', 8);
+INSERT INTO rota.scan_cursors VALUES ('tasks', 5, '838', '{}', 8);
+INSERT INTO rota.scan_ranges VALUES ('838', 0, 0, 'tasks', 'finished_jobs', 180259200000000000000000000000000010, 180259200000000000000000000000000010);
+INSERT INTO rota.scan_ranges VALUES ('838', 0, 0, 'tasks', 'finished_jobs', 337680000000000000000000000000000021, 337680000000000000000000000000000021);
+INSERT INTO rota.scan_ranges VALUES ('838', 0, 0, 'tasks', 'finished_jobs', 337680000000000000000000000000000029, 337680000000000000000000000000000029);
+INSERT INTO rota.scan_ranges VALUES ('838', 0, 0, 'tasks', 'finished_jobs', 337680000000000000000000000000000036, 337680000000000000000000000000000036);
+INSERT INTO rota.scan_ranges VALUES ('838', 0, 0, 'tasks', 'scheduled', 180000360000000000000000000000000006, 180008640000000000000000000000000030);
+INSERT INTO rota.scan_ranges VALUES ('838', 0, 0, 'tasks', 'scheduled', 180043200000000000000000000000000007, 180095040000000000000000000000000012);
+INSERT INTO rota.scan_ranges VALUES ('838', 0, 0, 'tasks', 'scheduled', 180120960000000000000000000000000001, 180120960000000000000000000000000001);
+INSERT INTO rota.scan_ranges VALUES ('838', 0, 0, 'tasks', 'scheduled', 180259200000000000000000000000000013, 180259200000000000000000000000000013);
+INSERT INTO rota.scan_ranges VALUES ('839', 1, 0, 'tasks', 'ready', 180000000000000000000000000000000013, 180000000000000000000000000000000013);
+INSERT INTO rota.scan_ranges VALUES ('839', 1, 0, 'tasks', 'scheduled', 180259200000000000000000000000000013, 180259200000000000000000000000000013);
+INSERT INTO rota.scan_ranges VALUES ('841', 1, 0, 'tasks', 'ready', 180000000000000000000000000000000043, 180000000000000000000000000000000043);
+INSERT INTO rota.scan_ranges VALUES ('845', 0, 0, 'default', 'finished_jobs', 180259200000000000000000000000000044, 180259200000000000000000000000000044);
+INSERT INTO rota.scan_ranges VALUES ('846', 1, 0, 'default', 'ready', 180000000000000000000000000000000046, 180000000000000000000000000000000046);
+INSERT INTO rota.scan_ranges VALUES ('847', 1, 0, 'rota.bindings', 'dirty_groups', 7, 7);
+INSERT INTO rota.scan_ranges VALUES ('847', 1, 0, 'rota.bindings', 'scheduled', 495360000000000000000000000000000047, 495360000000000000000000000000000047);
+INSERT INTO rota.scan_ranges VALUES ('849', 1, 0, 'rota.bindings', 'dirty_groups', 8, 8);
+INSERT INTO rota.scan_ranges VALUES ('849', 1, 0, 'rota.bindings', 'scheduled', 495360000000000000000000000000000048, 495360000000000000000000000000000048);
+INSERT INTO rota.scan_ranges VALUES ('851', 1, -6, 'celery', 'ready', 60000180000000000000000000000000000000049, 60000180000000000000000000000000000000049);
+INSERT INTO rota.scan_ranges VALUES ('853', 1, 0, 'celery', 'dirty_groups', 9, 9);
+INSERT INTO rota.scan_ranges VALUES ('853', 1, 0, 'celery', 'scheduled', 410244480000000000000000000000000050, 410244480000000000000000000000000050);
+INSERT INTO rota.scan_ranges VALUES ('881', 1, 0, 'rota.bindings', 'dirty_groups', 10, 10);
+INSERT INTO rota.scan_ranges VALUES ('887', 0, 0, 'mails', 'finished_jobs', 180259200000000000000000000000000051, 180259200000000000000000000000000051);
+INSERT INTO rota.scan_ranges VALUES ('887', 0, 0, 'mails', 'finished_jobs', 180777600000000000000000000000000053, 180777600000000000000000000000000057);
+INSERT INTO rota.scan_ranges VALUES ('887', 0, 0, 'mails', 'finished_jobs', 180777603100000000000000000000000059, 180777603100000000000000000000000063);
+INSERT INTO rota.scan_ranges VALUES ('887', 0, 0, 'mails', 'finished_jobs', 180777603300000000000000000000000073, 180777603300000000000000000000000073);
+INSERT INTO rota.scan_ranges VALUES ('887', 0, 0, 'mails', 'running', 180000003200000100000000000000000071, 180000003200000100000000000000000071);
+INSERT INTO rota.scan_ranges VALUES ('887', 0, 0, 'mails', 'running', 180000063100000100000000000000000069, 180000063100000100000000000000000069);
+INSERT INTO rota.scan_ranges VALUES ('887', 0, 0, 'mails', 'scheduled', 180000033100000000000000000000000061, 180000033100000000000000000000000061);
+INSERT INTO rota.scan_ranges VALUES ('887', 0, 0, 'mails', 'scheduled', 180000063100000000000000000000000065, 180000063100000000000000000000000065);
+INSERT INTO rota.scan_ranges VALUES ('888', 1, 0, 'mails', 'expiring', 180000009300000000000000000000000074, 180000009300000000000000000000000074);
+INSERT INTO rota.scan_ranges VALUES ('888', 1, 0, 'mails', 'ready', 180000003300000000000000000000000074, 180000003300000000000000000000000074);
+INSERT INTO rota.scan_ranges VALUES ('889', 1, 0, 'mails', 'scheduled', 180000015300000000000000000000000075, 180000015300000000000000000000000075);
+INSERT INTO rota.scan_ranges VALUES ('890', 1, 7, 'mails', 'ready', -69999819999996699999999999999999999999924, -69999819999996699999999999999999999999924);
+INSERT INTO rota.scan_ranges VALUES ('892', 1, 0, 'mails', 'scheduled', 180004320000000000000000000000000077, 180004320000000000000000000000000077);
+INSERT INTO rota.scan_ranges VALUES ('895', 12, 0, 'steps', 'blocked', 78, 89);
+INSERT INTO rota.scan_ranges VALUES ('895', 4, 0, 'steps', 'dirty_groups', 13, 16);
+INSERT INTO rota.scan_ranges VALUES ('896', 3, 0, 'steps', 'dirty_groups', 21, 23);
+INSERT INTO rota.scan_ranges VALUES ('896', 3, 0, 'steps', 'running', 180000033300000100000000000000000078, 180000033300000100000000000000000080);
+INSERT INTO rota.scan_ranges VALUES ('896', 4, 0, 'steps', 'ready', 180000003300000000000000000000000078, 180000003300000000000000000000000081);
+INSERT INTO rota.scan_ranges VALUES ('897', 1, 0, 'steps', 'dirty_groups', 24, 24);
+INSERT INTO rota.scan_ranges VALUES ('898', 1, 0, 'steps', 'dirty_groups', 25, 25);
+INSERT INTO rota.scan_ranges VALUES ('898', 1, 0, 'steps', 'dirty_groups', 26, 26);
+INSERT INTO rota.scan_ranges VALUES ('898', 1, 0, 'steps', 'finished_jobs', 180777603300000000000000000000000079, 180777603300000000000000000000000079);
+INSERT INTO rota.scan_ranges VALUES ('898', 1, 0, 'steps', 'running', 180000033300000100000000000000000079, 180000033300000100000000000000000079);
+INSERT INTO rota.scan_ranges VALUES ('899', 1, 0, 'steps', 'dirty_groups', 27, 27);
+INSERT INTO rota.scan_ranges VALUES ('901', 2, 0, 'calls', 'blocked', 180000003300000000000000000000000093, 180000003300000000000000000000000097);
+INSERT INTO rota.scan_ranges VALUES ('901', 2, 0, 'calls', 'dirty_groups', 28, 29);
+INSERT INTO rota.scan_ranges VALUES ('901', 2, 1, 'calls', 'blocked', -9999819999996699999999999999999999999906, -9999819999996699999999999999999999999902);
+INSERT INTO rota.scan_ranges VALUES ('901', 2, 2, 'calls', 'blocked', -19999819999996699999999999999999999999905, -19999819999996699999999999999999999999901);
+INSERT INTO rota.scan_ranges VALUES ('901', 2, 3, 'calls', 'blocked', -29999819999996699999999999999999999999904, -29999819999996699999999999999999999999900);
+INSERT INTO rota.scan_ranges VALUES ('902', 1, 0, 'calls', 'dirty_groups', 32, 32);
+INSERT INTO rota.scan_ranges VALUES ('902', 1, 0, 'calls', 'running', 180000033300000100000000000000000096, 180000033300000100000000000000000096);
+INSERT INTO rota.scan_ranges VALUES ('902', 2, 3, 'calls', 'ready', -29999819999996699999999999999999999999904, -29999819999996699999999999999999999999900);
+INSERT INTO rota.scan_ranges VALUES ('903', 1, 0, 'paused', 'ready', 180000003300000000000000000000000102, 180000003300000000000000000000000102);
+INSERT INTO rota.scan_ranges VALUES ('906', 1, 0, 'events', 'blocked', 103, 103);
+INSERT INTO rota.scan_ranges VALUES ('906', 1, 0, 'events', 'dirty_groups', 33, 33);
+INSERT INTO rota.scan_ranges VALUES ('907', 1, 0, 'events', 'dirty_groups', 34, 34);
+INSERT INTO rota.scan_ranges VALUES ('907', 1, 2, 'events', 'blocked', 104, 104);
+INSERT INTO rota.scan_ranges VALUES ('908', 1, 0, 'events', 'blocked', 105, 105);
+INSERT INTO rota.scan_ranges VALUES ('908', 1, 0, 'events', 'dirty_groups', 35, 35);
+INSERT INTO rota.scan_ranges VALUES ('909', 1, 0, 'events', 'dirty_groups', 36, 36);
+INSERT INTO rota.scan_ranges VALUES ('909', 1, 2, 'events', 'blocked', 106, 106);
+INSERT INTO rota.scan_ranges VALUES ('910', 1, 0, 'events', 'blocked', 107, 107);
+INSERT INTO rota.scan_ranges VALUES ('910', 1, 0, 'events', 'dirty_groups', 37, 37);
+INSERT INTO rota.scan_ranges VALUES ('911', 1, 0, 'events', 'dirty_groups', 38, 38);
+INSERT INTO rota.scan_ranges VALUES ('911', 1, 2, 'events', 'blocked', 108, 108);
+INSERT INTO rota.scan_ranges VALUES ('912', 1, 0, 'events', 'dirty_groups', 41, 41);
+INSERT INTO rota.scan_ranges VALUES ('912', 1, 0, 'events', 'ready', 103, 103);
+INSERT INTO rota.scan_ranges VALUES ('912', 1, 0, 'events', 'running', 180000006300000100000000000000000103, 180000006300000100000000000000000103);
+INSERT INTO rota.scan_ranges VALUES ('912', 1, 2, 'events', 'ready', -19999999999999999999999999999999999999896, -19999999999999999999999999999999999999896);
+INSERT INTO rota.scan_ranges VALUES ('913', 1, 0, 'events', 'dirty_groups', 42, 42);
+INSERT INTO rota.scan_ranges VALUES ('913', 1, 0, 'events', 'parked', 180000009300000100000000000000000103, 180000009300000100000000000000000103);
+INSERT INTO rota.scan_ranges VALUES ('913', 1, 0, 'events', 'running', 180000006300000100000000000000000103, 180000006300000100000000000000000103);
+INSERT INTO rota.scan_ranges VALUES ('914', 1, 0, 'events', 'dirty_groups', 44, 44);
+INSERT INTO rota.scan_ranges VALUES ('914', 1, 0, 'events', 'running', 180000006300000100000000000000000104, 180000006300000100000000000000000104);
+INSERT INTO rota.scan_ranges VALUES ('915', 2, 0, 'parts', 'ready', 180000003300000000000000000000000112, 180000003300000000000000000000000113);
+INSERT INTO rota.scan_ranges VALUES ('916', 2, 0, 'parts', 'running', 180000033300000100000000000000000112, 180000033300000100000000000000000113);
+INSERT INTO rota.scan_ranges VALUES ('917', 1, 0, 'parts', 'ready', 180000003300000000000000000000000116, 180000003300000000000000000000000116);
+INSERT INTO rota.scan_ranges VALUES ('917', 2, 0, 'parts', 'finished_jobs', 180259203300000000000000000000000112, 180259203300000000000000000000000113);
+INSERT INTO rota.scan_ranges VALUES ('918', 2, 0, 'parts', 'ready', 180000003300000000000000000000000118, 180000003300000000000000000000000119);
+INSERT INTO rota.scan_ranges VALUES ('919', 2, 0, 'parts', 'ready', 180000003300000000000000000000000121, 180000003300000000000000000000000122);
+INSERT INTO rota.scan_ranges VALUES ('920', 5, 0, 'parts', 'running', 180000033300000100000000000000000116, 180000033300000100000000000000000122);
+INSERT INTO rota.scan_ranges VALUES ('921', 1, 0, 'parts', 'running', 180000033300000100000000000000000121, 180000033300000100000000000000000121);
+INSERT INTO rota.scan_ranges VALUES ('921', 1, 0, 'parts', 'running', 180000033300000100000000000000000122, 180000033300000100000000000000000122);
+INSERT INTO rota.scan_ranges VALUES ('925', 1, 0, 'mails', 'ready', 180000003300000000000000000000000131, 180000003300000000000000000000000131);
+INSERT INTO rota.scan_ranges VALUES ('929', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000134, 180000003300000000000000000000000134);
+INSERT INTO rota.scan_ranges VALUES ('932', 1, 0, 'invoices', 'running', 180000033300000100000000000000000134, 180000033300000100000000000000000134);
+INSERT INTO rota.scan_ranges VALUES ('933', 1, 0, 'invoices', 'running', 180000033300000100000000000000000134, 180000033300000100000000000000000134);
 INSERT INTO rota.scan_ranges VALUES ('934', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000136, 180000003300000000000000000000000136);
-INSERT INTO rota.scan_ranges VALUES ('937', 1, 0, 'invoices', 'running', 180000033300000100000000000000000136, 180000033300000100000000000000000136);
-INSERT INTO rota.scan_ranges VALUES ('938', 1, 0, 'invoices', 'running', 180000033300000100000000000000000136, 180000033300000100000000000000000136);
-INSERT INTO rota.scan_ranges VALUES ('939', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000138, 180000003300000000000000000000000138);
-INSERT INTO rota.scan_ranges VALUES ('941', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000136, 180000003300000000000000000000000136);
-INSERT INTO rota.schedules VALUES ('digest', 134, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 133);
-INSERT INTO rota.schedules VALUES ('poll', 131, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
-INSERT INTO rota.schedules VALUES ('report', 135, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
+INSERT INTO rota.scan_ranges VALUES ('936', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000134, 180000003300000000000000000000000134);
+INSERT INTO rota.schedules VALUES ('digest', 132, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 131);
+INSERT INTO rota.schedules VALUES ('poll', 129, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
+INSERT INTO rota.schedules VALUES ('report', 133, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
 INSERT INTO rota.task_metrics VALUES ('day', 1799971200000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.task_metrics VALUES ('hour', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.task_metrics VALUES ('minute', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
-INSERT INTO rota.unique_keys VALUES ('celery', '00000000000000000000000000000001', 51, 1800000300000000, 1800000300000000, 'shop.charge', NULL);
-INSERT INTO rota.unique_keys VALUES ('celery', '00000000000000000000000000000002', 52, 1800000300000000, 4102444800000000, 'shop.charge', 'delayed');
-INSERT INTO rota.unique_keys VALUES ('invoices', 'invoice', 138, 0, 1800000033000000, NULL, NULL);
-INSERT INTO rota.unique_keys VALUES ('mails', 'once', 78, 0, 1800000033000000, NULL, NULL);
-INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 67, 1800086431000000, 1800086431000000, NULL, NULL);
-INSERT INTO rota.unique_keys VALUES ('rota.bindings', '514c5805e701b2230015ebbe276060a3', 49, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '12ae32cb1ec02d01eda3581b127c1fee');
-INSERT INTO rota.unique_keys VALUES ('rota.bindings', '5c11fe842bfc3df5fff191750fd27e7a', 50, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '207e03147c42bbcfede1f98159ba1335');
+INSERT INTO rota.unique_keys VALUES ('celery', '00000000000000000000000000000001', 49, 1800000300000000, 1800000300000000, 'shop.charge', NULL);
+INSERT INTO rota.unique_keys VALUES ('celery', '00000000000000000000000000000002', 50, 1800000300000000, 4102444800000000, 'shop.charge', 'delayed');
+INSERT INTO rota.unique_keys VALUES ('invoices', 'invoice', 136, 0, 1800000033000000, NULL, NULL);
+INSERT INTO rota.unique_keys VALUES ('mails', 'once', 76, 0, 1800000033000000, NULL, NULL);
+INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 65, 1800086431000000, 1800086431000000, NULL, NULL);
+INSERT INTO rota.unique_keys VALUES ('rota.bindings', '514c5805e701b2230015ebbe276060a3', 47, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '12ae32cb1ec02d01eda3581b127c1fee');
+INSERT INTO rota.unique_keys VALUES ('rota.bindings', '5c11fe842bfc3df5fff191750fd27e7a', 48, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '207e03147c42bbcfede1f98159ba1335');
 SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);
-SELECT pg_catalog.setval('rota.id_sequence', 138, true);
-SELECT pg_catalog.setval('rota.version_sequence', 43, true);
+SELECT pg_catalog.setval('rota.id_sequence', 136, true);
+SELECT pg_catalog.setval('rota.version_sequence', 44, true);
 ALTER TABLE ONLY rota.audit_log
     ADD CONSTRAINT audit_log_pkey PRIMARY KEY (id);
 ALTER TABLE ONLY rota.batches
