@@ -7,6 +7,7 @@ import pytest
 import rota
 from rota.testing import ManualClock
 from support.envelopes import CELERY_ID, publish
+from support.faults import Faults
 from support.workflows import start_reminder, start_review
 
 from .conftest import Operator, Request
@@ -238,3 +239,22 @@ def test_an_error_is_matched_in_any_case_only_on_request(store: rota.Store, cli_
 
     assert "Deleted 1 dead job" in cli_operator(Request("purge q --error Timeout", "", {})).message
     assert "Deleted 2 dead jobs" in cli_operator(Request("purge q --error Timeout -i", "", {})).message
+
+
+def test_an_outage_that_the_audit_log_cannot_record_is_reported(
+    store: rota.Store, operator: Operator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def go_down(*args: object, **options: object) -> None:
+        raise rota.EngineUnavailable("connection refused")
+
+    faults = Faults(store)
+    faults.fails["purge"] = lambda args: rota.OutcomeUnknown("connection lost") if faults.calls["purge"] > 1 else None
+    for store_class in rota.Store, rota.AsyncStore:
+        monkeypatch.setattr(store_class, "log_action", go_down)
+    store.queue("q").enqueue_many([1, 2])
+    store.queue("q").claim_one()
+
+    message = operator(Request("purge q --yes", "purge", {"queue": "q", "all": 1})).message
+
+    assert len(store.queue("q").jobs()) == 1
+    assert "Some jobs may have been changed. This could not be written to the audit log." in message

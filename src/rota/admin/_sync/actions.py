@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from contextlib import suppress
 from dataclasses import replace
 
 from rota.admin.plans import Advice, Outcome, Plan
@@ -37,12 +36,15 @@ class Action(ABC):
         """Carry out a plan, and record any change in the audit log."""
         try:
             outcome = self.apply(store, plan)
-        except (KeyboardInterrupt, RotaError):
+        except (KeyboardInterrupt, RotaError) as interruption:
             # Jobs are changed in several transactions, and the earlier ones have committed.
-            for name in plan.scope.queues:
-                message = f"Interrupted while trying to {plan.summary}. Some jobs may have been changed."
-                with suppress(RotaError):
+            message = f"Interrupted while trying to {plan.summary}. Some jobs may have been changed."
+            try:
+                for name in plan.scope.queues:
                     store.log_action(user, command, queue=name, outcome=message)
+            except RotaError:
+                # The log is in the store that has just failed, so only the operator can be told.
+                interruption.add_note(f"{message} This could not be written to the audit log.")
             raise
         if not outcome.is_change:
             return outcome
