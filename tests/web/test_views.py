@@ -116,6 +116,17 @@ def test_a_queues_page_shows_its_limits_and_its_pause(client: Client, store: rot
     assert client.get("/queues/detail?queue=mials").status_code == 404
 
 
+def test_a_missing_jobs_page_says_whether_an_operator_removed_it(client: Client, store: rota.Store) -> None:
+    done, cancelled, deleted = store.queue("q").enqueue_many([1, 2, 3])
+    assert store.queue("q").claim_one().ack()
+    client.perform("cancel", queue="q", id=cancelled)
+    client.perform("purge", queue="q", id=deleted)
+
+    for job_id, fate in {done: "has finished", cancelled: "was cancelled", deleted: "was deleted"}.items():
+        for url in f"/jobs/{job_id}", f"/search?q=%23{job_id}":
+            assert f"Job #{job_id} {fate}" in client.get(url).text
+
+
 def test_a_schedules_interval_and_last_run_are_exact(client: Client, store: rota.Store, clock: ManualClock) -> None:
     store.schedules.put("digest", 10.5 * 3600, JobSpec(1))
     client.perform("schedule", name="digest", operation="run")

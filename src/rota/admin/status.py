@@ -49,8 +49,8 @@ def has_failed_to_read(job: JobRecord, signal: str) -> bool:
 def missing_status(job_id: int, audit_log: Sequence[AuditEntry]) -> Status:
     """Summarize a job that is no longer stored. Success and a cancellation from code both leave no trace."""
     latest = next((entry for entry in audit_log if job_id in entry.ids), None)
-    if latest and latest.command.startswith(("rota cancel ", "rota purge ")):
-        return Status("Cancelled" if latest.command.startswith("rota cancel") else "Deleted", "warning", at=latest.at)
+    if latest and latest.command.startswith(("rota cancel ", "rota batches cancel ", "rota purge ")):
+        return Status("Deleted" if latest.command.startswith("rota purge") else "Cancelled", "warning", at=latest.at)
     return Status("Done or deleted", "neutral")
 
 

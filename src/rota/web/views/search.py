@@ -42,6 +42,8 @@ async def search(context: Context) -> Page | Response:
     if len(matches) == 1:
         return RedirectResponse(matches[0].url, 303)
     rows, unfinished = await _search_arguments(context, queues, text) if text and not matches else ([], {})
+    if number and not (matches or rows):
+        return RedirectResponse(context.url(f"/jobs/{number[1]}"), 303)  # That page says what became of the job.
     values = {
         "text": text,
         "matches": matches[:_MAX_MATCHES],
