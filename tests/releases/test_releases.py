@@ -114,7 +114,8 @@ def test_current_release_has_a_snapshot() -> None:
 
 def test_released_snapshots_and_migrations_are_frozen() -> None:
     root = HERE.parents[1]
-    released = re.findall(r"(?m)^## (\S+) - \d{4}-\d\d-\d\d$", (root / "CHANGELOG.md").read_text(encoding="utf-8"))
+    changelog = (root / "CHANGELOG.md").read_text(encoding="utf-8")
+    released = [release for release in RELEASES if f"## {release} (unreleased)" not in changelog]
     files = [
         *root.glob("src/rota/engines/**/[0-9][0-9][0-9]_*.sql"),
         *(f for r in released for f in (HERE / r).iterdir()),
