@@ -89,14 +89,14 @@ def test_workers(client: Client, store: rota.Store, clock: ManualClock) -> None:
     assert other in client.job_ids("/jobs?state=processing")
 
 
-@pytest.mark.parametrize("group", [None, "order"])
+@pytest.mark.parametrize(("group", "size"), [(None, 1), (None, 2), ("order", 1), ("order", 10)])
 def test_a_consumer_counts_as_a_worker_between_its_claims(
-    read: Callable[[str], str], store: rota.Store, clock: ManualClock, group: str | None
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock, group: str | None, size: int
 ) -> None:
-    store.queue("orders").enqueue_many([JobSpec(number, group=group) for number in range(9)])
+    store.queue("orders", ordered=True).enqueue_many([JobSpec(number, group=group) for number in range(9)])
     for _ in range(4):
         clock.advance(15)
-        assert store.queue("orders").claim_one().ack()
+        assert all(job.ack() for job in store.queue("orders").claim_batch("consumer", size))
 
     assert "no worker" not in (read("/") + read("/queues/detail?queue=orders")).lower()
     assert store.queues() == ["orders"]

@@ -196,7 +196,8 @@ def test_accepting_the_stored_type_too_finishes_every_job_once(app: rota.App, jo
     annotation = str
     drain(app, jobs.clock)
     start("healthy")
-    assert dead.record().last_error.endswith("): accept and handle the stored type too")
+    alternative = ", or replace the value with `rota signal`" if kind == "signal" else ""
+    assert dead.record().last_error.endswith(f"): accept and handle the stored type too{alternative}")
 
     annotation = int | str
     jobs.store.queue().redrive([dead.id])

@@ -39,7 +39,14 @@ async def has_worker(queue: AsyncQueue, workers: Sequence[WorkerRecord], now: fl
     engine = queue.context.session.engine
     record = engine.queue(rules.BINDINGS_QUEUE, {})
     mark = await runtime.call(engine, record.explain_input, None, consumers.group_name(queue.name))
-    return mark.group_pause is not None
+    if mark.group_pause is not None:
+        return True
+    # A consumer that takes every group in each claim leaves no mark, because its claims come up short.
+    if not jobs and (groups := await queue.groups(limit=_LEASE_SAMPLE_SIZE)):
+        last_claim = max(group.last_claimed_at or 0 for group in groups)
+        last_report = max((worker.seen_at for worker in workers if queue.name in worker.queues), default=0)
+        return last_claim > max(now - seconds(consumers.MARK_INTERVAL), last_report + seconds(rules.LOST_AFTER))
+    return False
 
 
 async def current_workers(store: AsyncStore) -> list[WorkerRecord]:

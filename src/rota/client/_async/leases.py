@@ -63,7 +63,8 @@ async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Clai
     if session.has_backlog.get(name) and abs(now - session.marked_at.get(name, 0)) >= consumers.MARK_INTERVAL:
         await _mark_as_served(context, now)
     result = await runtime.claim(context, request)
-    session.has_backlog[name] = bool(result.claims) and now - result.claims[0].run_at >= consumers.BACKLOG_AGE
+    is_full = len(result.claims) == request.total > 0
+    session.has_backlog[name] = is_full and now - result.claims[0].run_at >= consumers.BACKLOG_AGE
     if result.dead_ids:
         session.notifier.wake(*result.dead_ids)
     if handle_options := context.consumer_options:
@@ -78,6 +79,7 @@ async def _mark_as_served(context: QueueContext, now: int) -> None:
     with suppress(RotaError):  # The claim reports whatever also affects it.
         mark = consumers.group_name(context.name), None, now + consumers.MARK_LIFETIME
         await runtime.call(session.engine, record.pause, *mark)
+        await runtime.call(session.engine, record.prune)
 
 
 async def _prune(context: QueueContext, now: int) -> None:
