@@ -51,6 +51,11 @@ class Selection:
         """The selected state, as an operator names it."""
         return self.where.waiting or self.where.state
 
+    def in_order(self, ids: list[int]) -> list[int]:
+        """Return some of the selected IDs in the order in which they were given, or else in ascending order."""
+        wanted = set(ids)
+        return [job_id for job_id in dict.fromkeys(self.ids or sorted(ids)) if job_id in wanted]
+
     def accepts(self, job: JobRow) -> bool:
         """Return whether a job that passed `engine_filter` is selected."""
         where = self.where

@@ -184,7 +184,7 @@ class Cancel(JobAction):
         described = self.describe(cancelled)
         message = f"Deleted {described}, skipping any cleanup." if self.force else f"Cancelled {described}."
         descendants = self.descendants_of(store, plan, cancelled)
-        return self.outcome(plan, cancelled, message, cancelled, descendants=descendants)
+        return self.outcome(plan, cancelled, message, self.selection.in_order(cancelled), descendants=descendants)
 
 
 def _can_clean_up(queue: QueueContext, job: JobRow) -> bool:
@@ -233,4 +233,4 @@ class RunNow(JobAction):
                 with bulk_step("run-now", has_changes=bool(readied)):
                     if queue.run_now(job_id):
                         readied.append(job_id)
-        return self.outcome(plan, readied, f"Made {self.describe(readied)} ready.", sorted(readied))
+        return self.outcome(plan, readied, f"Made {self.describe(readied)} ready.", self.selection.in_order(readied))
