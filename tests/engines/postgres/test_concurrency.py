@@ -405,3 +405,17 @@ def test_next_due_includes_the_expiry_of_a_job_that_awaits_requeueing(postgres_u
         clock.advance(9)
 
         assert queue.stats().next_due_at == 1010
+
+
+def test_time_passing_between_two_statements_does_not_look_like_throttling(postgres_url: str) -> None:
+    class HurriedClock(ManualClock):
+        def now_microseconds(self) -> int:
+            self._now += 1_000_000
+            return self._now
+
+    with rota.open(postgres_url, clock=HurriedClock()) as store:
+        queue = store.queue("mail", rate="600/m")
+        job_id = queue.enqueue(1)
+
+        assert queue.stats().reason is None
+        assert queue.explain(job_id).claimable
