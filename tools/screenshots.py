@@ -51,8 +51,8 @@ def capture_all(page: Page) -> None:
     page.reload()  # Dismiss the flash message.
     # The demo's store is in a temporary directory, whose path would only distract.
     command = page.get_by_text("rota redrive mail")
-    command.evaluate("node => node.textContent = node.textContent.replace(/sqlite:\\S+/, 'sqlite:///shop.db')")
-    capture(page, "redrive", height=780)
+    command.evaluate("node => node.textContent = node.textContent.replace(/'?sqlite:\\S+/, 'sqlite:///shop.db')")
+    capture(page, "redrive", height=900)
 
 
 def main() -> None:
