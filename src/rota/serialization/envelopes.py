@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 _MEMBERS = {"body", "content-type", "content-encoding", "headers", "properties"}
 # Searching a large payload costs as much as parsing it, so its first member is looked at before that.
+_LARGE = 2_000
 _starts_like_envelope = re.compile(rf'\s*\{{\s*"(?:{"|".join(sorted(_MEMBERS))})"').match
 
 
@@ -44,7 +45,9 @@ def read_message(payload: object) -> CeleryMessage | None:
 
 def is_celery_message(stored: object) -> bool:
     """Return whether a payload that has not been decoded yet is meant for `celery worker`."""
-    if isinstance(stored, str) and _starts_like_envelope(stored) and '"content-encoding"' in stored:
+    if not isinstance(stored, str) or (len(stored) > _LARGE and not _starts_like_envelope(stored)):
+        return False
+    if '"content-encoding"' in stored:
         with suppress(ValueError, RecursionError):
             return read_message(json.loads(stored)) is not None
     return False
