@@ -42,6 +42,30 @@ def test_runnable_jobs_leave_out_what_a_limit_holds_back(client: Client, store: 
     assert runnable == {"limited": 1, "free": 30}
 
 
+def test_paused_groups_are_counted(url: str, clock: ManualClock) -> None:
+    with rota.open(url, clock=clock) as store:
+        client = Client(rota.web.app(store, authorize=read_only))
+
+        def paused() -> dict[str, float]:
+            gauges = samples(client.get("/metrics").text).items()
+            return {dict(labels)["queue"]: n for (name, labels), n in gauges if name == "rota_queue_paused_groups"}
+
+        orders, mails = store.queue("orders", ordered=True, on_dead="pause"), store.queue("mails")
+        orders.enqueue_many(rota.JobSpec(n, group=group) for n, group in enumerate(["dies", "dies", "held", "timed"]))
+        orders.pause("held")
+        orders.pause("timed", until=clock.now() + 60)
+        orders.claim_one().fail("no such order")
+        mails.enqueue(1, group="held")
+        mails.pause()
+        for n in range(101):
+            store.queue("many").pause(f"tenant-{n}")
+
+        assert paused() == {"orders": 3, "mails": 0, "many": 100}
+        clock.advance(61)
+        orders.resume("held")
+        assert paused() == {"orders": 1, "mails": 0, "many": 100}
+
+
 @pytest.mark.long
 def test_expired_jobs_do_not_hide_the_backlog_on_postgresql(postgres_url: str, clock: ManualClock) -> None:
     """Contract: Q14."""
