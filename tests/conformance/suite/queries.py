@@ -359,7 +359,7 @@ def test_ready_count_includes_blocked_jobs(store: Any, clock: ManualClock) -> No
     assert queue.stats().ready == 8
 
 
-@pytest.mark.parametrize("block", ["running", "retry", "delay", "pause", "park"])
+@pytest.mark.parametrize("block", ["running", "retry", "delay", "expired, then delay", "pause", "park"])
 def test_oldest_ready_age_leaves_out_blocked_groups(store: Any, clock: ManualClock, block: str) -> None:
     """Contract: W3."""
     events = store.transport("mail") if block == "park" else None
@@ -368,7 +368,9 @@ def test_oldest_ready_age_leaves_out_blocked_groups(store: Any, clock: ManualClo
         events.publish_many([("a", 1), ("a", 2)])
         assert events.nack(events.claim(), delay=100)
     else:
-        queue.enqueue_many([JobSpec(1, group="a", delay=100 if block == "delay" else None), JobSpec(2, group="a")])
+        if "expired" in block:
+            queue.enqueue(0, group="a", expires=1)
+        queue.enqueue_many([JobSpec(1, group="a", delay=100 if "delay" in block else None), JobSpec(2, group="a")])
     if block in ("running", "retry"):
         job = queue.claim_one("worker", visibility=100)
         assert block == "running" or job.retry(delay=100)
