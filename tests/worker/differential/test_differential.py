@@ -37,12 +37,15 @@ def observe(folder: Path, **scenario: Any) -> dict[str, Seen]:
         write_files(folder / str(timeout), {"scenario.json": json.dumps(scenario | {"timeout": timeout})})
         run_python(folder / str(timeout), "-m", "worker.differential.runner")
         seen = json.loads((folder / str(timeout) / "seen.json").read_text())
-        hanging = [
-            job for key, job in seen.items() if key[0].isdigit() and program_of(key, scenario)["ending"] == "time out"
-        ]
+        hanging = [job for key, job in seen.items() if key[0].isdigit() and hangs(program_of(key, scenario))]
         if all(map(hangs_in_every_run, hanging)) and not seen["neighbour"]["dead"]:
             break
     return seen
+
+
+def hangs(program: Choice) -> bool:
+    """Return whether a program gets as far as waiting for its timeout. No step starts once the job is acked."""
+    return program["ending"] == "time out" and (program["ack"], program["step"]) != ("first", "around the ending")
 
 
 def hangs_in_every_run(job: Seen) -> bool:
@@ -128,7 +131,7 @@ def broken_rules(seen: Seen, setup: Choice, program: Choice, way: str) -> Iterat
         yield f"a hook got a traceback that starts in {modules}"
     if setup["sentry"] and len(seen.get("sentry", [])) != (seen["state"] == "dead"):
         yield f"Sentry got {seen.get('sentry')} for a job that is {seen['state']}"
-    if program["spend"] == "with a wait" and program["ending"] == "time out" and not hangs_in_every_run(seen):
+    if program["spend"] == "with a wait" and hangs(program) and not hangs_in_every_run(seen):
         yield "a wait in spend counted towards the timeout"
     (state, attempts, _), error = ENDINGS[program["ending"]], reported_error(program)
     if not program["ack"] and not program["step"]:
