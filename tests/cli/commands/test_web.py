@@ -106,6 +106,15 @@ def pages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[str]:
     return pages
 
 
+def test_url_may_say_to_create_the_store(pages: list[str]) -> None:
+    url = "sqlite:///shop.db?create=true"
+    with rota.open(url) as store:
+        store.queue("mails").enqueue("welcome aboard")
+
+    assert main(["web", "--port", "0", "--url", url]) == ExitCode.OK
+    assert "welcome aboard" in pages[0]
+
+
 @pytest.mark.parametrize("source", ["app = library", "app = rota.App(); app.include(library); del library"])
 def test_the_apps_redaction_applies(
     source: str, pages: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
