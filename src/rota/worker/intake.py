@@ -41,8 +41,8 @@ class Intake:
             return 0, 0
         prefetch = dispatcher.prefetch.wanted(buffered)
         if slots > (room := dispatcher.loop.offer_room()):
-            # The event loop starts jobs one at a time. If we filled thousands of free slots at once, most of the jobs
-            # would wait so long that the watchdog released them, and we would only claim them again.
+            # The event loop starts jobs one at a time. With thousands of free slots filled at once, most of the jobs
+            # would wait so long that the watchdog released them, only for them to be claimed again.
             return (room, min(prefetch, dispatcher.prefetch.serial_window)) if room else (0, 0)
         return slots, prefetch
 

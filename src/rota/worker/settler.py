@@ -66,7 +66,7 @@ class Settler:
     def record(
         self, executions: Sequence[Execution], states: Sequence[Settled], *, maybe_stored: bool = False
     ) -> list[Execution]:
-        """Note the store's answers, and wake whoever waits for these jobs. Return those that it has skipped."""
+        """Note the store's answers, and notify these jobs' waiters. Return those that it has skipped."""
         locked = []
         for execution, state in zip(executions, states, strict=True):
             if state:
