@@ -9,7 +9,7 @@ import pytest
 
 import rota
 from rota.client._sync import paging
-from rota.model.rows import JobFilter
+from rota.model.rows import RowFilter
 from rota.testing import ManualClock
 
 
@@ -71,7 +71,7 @@ def test_payload_search_is_bounded_and_resumable(queue: Any) -> None:
     """Contract: Q14."""
     ids = queue.enqueue_many([*range(2_100), {"to": "Zoë"}, "other", {"cc": "ZOË"}])
 
-    search = partial(paging.page, queue.context, JobFilter(), search="zoë")
+    search = partial(paging.page, queue.context, RowFilter(), search="zoë")
 
     page = search(50)
     assert page.jobs == []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from model.operations import Operations
 from model.state import Job
-from rota.model.rows import ClaimRequest, GroupRow, JobFilter, JobRow, StatsRow
+from rota.model.rows import ClaimRequest, GroupRow, JobRow, RowFilter, StatsRow
 
 
 class Model(Operations):
@@ -18,7 +18,7 @@ class Model(Operations):
         return [row(self.table[claim.id]) for claim in self.copy().claim(ClaimRequest("peek", n)).claims]
 
     def list_jobs(
-        self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
+        self, where: RowFilter, limit: int, after: int | None, newest_first: bool = False
     ) -> tuple[list[JobRow], None]:
         jobs = sorted(self.select(where), key=lambda job: job.id, reverse=newest_first)
         if after is not None:

@@ -12,7 +12,7 @@ from itertools import accumulate, pairwise
 from typing import get_args
 
 from rota.model import rules
-from rota.model.rows import JobFilter, JobRow, State
+from rota.model.rows import JobRow, RowFilter, State
 from rota.utils import units
 from rota.utils.tracebacks import error_cause
 
@@ -33,14 +33,14 @@ class Selection:
     """
 
     queue: str | None
-    where: JobFilter = field(default_factory=JobFilter)
+    where: RowFilter = field(default_factory=RowFilter)
     ids: tuple[int, ...] | None = None
     ignore_case: bool = False
     as_of: int | None = None
     limit: int | None = None
 
     @cached_property
-    def engine_filter(self) -> JobFilter:
+    def engine_filter(self) -> RowFilter:
         """The part of the filter that engines apply. `accepts` does the rest."""
         if self.where.state != "dead":
             return self.where._replace(cause=None, error=None, since=None, until=None)

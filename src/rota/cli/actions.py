@@ -14,7 +14,7 @@ from rota.admin.selection import Selection
 from rota.cli import output
 from rota.cli.context import CliContext, current_user
 from rota.cli.errors import NotFound
-from rota.model.rows import JobFilter
+from rota.model.rows import RowFilter
 from rota.utils.formatting import format_count
 
 _MIN_JOBS_FOR_PROGRESS = 100
@@ -22,7 +22,7 @@ _MIN_JOBS_FOR_PROGRESS = 100
 ignore_case = click.option("-i", "--ignore-case", is_flag=True, help="Match --error in any case.")
 
 
-def select(ctx: CliContext, queue: str | None, ids: Sequence[int], where: JobFilter, **options: Any) -> Selection:
+def select(ctx: CliContext, queue: str | None, ids: Sequence[int], where: RowFilter, **options: Any) -> Selection:
     """Build a selection, with a warning if its queue is unknown."""
     return Selection(queue and ctx.queue(queue).name, where, tuple(ids) or None, **options)
 

@@ -11,7 +11,7 @@ from conformance.suite.fixtures import claimed
 from rota import DeadLetterFilter, JobSpec
 from rota.client._sync import paging
 from rota.engines.protocol import Engine
-from rota.model.rows import JobFilter
+from rota.model.rows import RowFilter
 from rota.testing.clock import ManualClock
 
 
@@ -135,7 +135,7 @@ def list_ids(engine: Engine, newest_first: bool = False, **where: Any) -> list[i
     ids: list[int] = []
     cursor = None
     while True:
-        rows, cursor = engine.queue("mail", {}).list_jobs(JobFilter(**where), 2, cursor, newest_first)
+        rows, cursor = engine.queue("mail", {}).list_jobs(RowFilter(**where), 2, cursor, newest_first)
         assert len(rows) <= 2
         ids += [row.id for row in rows]
         if cursor is None:
@@ -172,7 +172,7 @@ def test_purge_can_select_dead_jobs_by_id(engine: Engine, queue: Any) -> None:
     for job in queue.claim_batch("worker", 2):
         assert job.fail()
 
-    assert engine.queue("mail", {}).purge(JobFilter("dead", ids=[purged, pending])) == 1
+    assert engine.queue("mail", {}).purge(RowFilter("dead", ids=[purged, pending])) == 1
 
     assert list_ids(engine) == [kept, pending]
 
@@ -200,7 +200,7 @@ def test_retrying_job_is_on_the_first_page_behind_a_backlog(large_queue: Any) ->
     job_id = large_queue.enqueue("x")
     assert large_queue.claim_one().retry(delay=600)
 
-    rows, _ = large_queue.context.engine.list_jobs(JobFilter("pending", waiting="retrying"), 10, None)
+    rows, _ = large_queue.context.engine.list_jobs(RowFilter("pending", waiting="retrying"), 10, None)
 
     assert [row.id for row in rows] == [job_id]
     assert large_queue.stats().retrying == 1
@@ -231,7 +231,7 @@ def test_pages_of_dense_sparse_and_clustered_groups_are_complete(queue: Any, new
     for group in set(groups):
         found, after = [], None
         while not found or after is not None:
-            arguments = JobFilter(group=group), rng.choice([1, 3, 40]), after, newest_first
+            arguments = RowFilter(group=group), rng.choice([1, 3, 40]), after, newest_first
             rows, after = queue.context.engine.list_jobs(*arguments)
             found += [row.id for row in rows]
         assert found == sorted(
@@ -242,7 +242,7 @@ def test_pages_of_dense_sparse_and_clustered_groups_are_complete(queue: Any, new
 def test_pagination_reaches_a_rare_job(large_queue: Any) -> None:
     """Task names are not indexed, so a page may be empty. Contract: Q14."""
     ids = large_queue.enqueue_many([1] * 20_000 + [JobSpec(2, name="rare")])
-    first = paging.page(large_queue.context, JobFilter(), 2)
+    first = paging.page(large_queue.context, RowFilter(), 2)
     assert ([job.id for job in first.jobs], first.next) == (ids[:2], ids[1])
 
     assert [job.id for job in large_queue.jobs(name="rare")] == ids[-1:]

@@ -14,7 +14,7 @@ import pytest
 from rota.engines import open_engine
 from rota.engines.base.statements import Statement
 from rota.engines.postgres.channels import READ_NOTIFICATIONS
-from rota.model.rows import Claim, ClaimRequest, JobFilter, NewJob, Outcome, Settlement, WorkerReport
+from rota.model.rows import Claim, ClaimRequest, NewJob, Outcome, RowFilter, Settlement, WorkerReport
 from rota.model.rules import DEFAULT_JOB_OPTIONS
 from rota.testing import ManualClock
 from rota.utils.units import HOUR, MINUTE
@@ -176,12 +176,12 @@ def test_operations_do_not_read_the_backlog(engine: Any, group: str | None, anal
         queue.enqueue([job, job._replace(unique_key="key", unique_for=0), job])
         acked, failed, retried = claims = claim(queue, 3)
         queue.heartbeat(claims, None)
-        assert len(queue.list_jobs(JobFilter("processing"), 10, None)[0]) == 3
+        assert len(queue.list_jobs(RowFilter("processing"), 10, None)[0]) == 3
         settle(queue, [acked])
         settle(queue, [failed], "fail")
         settle(queue, [retried], "retry")
-        assert len(queue.list_jobs(JobFilter("pending", waiting="retrying"), 10, None)[0]) == 1
-        assert queue.list_jobs(JobFilter(), 1, None, newest_first=True)[0] == [queue.get(retried.id)]
+        assert len(queue.list_jobs(RowFilter("pending", waiting="retrying"), 10, None)[0]) == 1
+        assert queue.list_jobs(RowFilter(), 1, None, newest_first=True)[0] == [queue.get(retried.id)]
         assert queue.run_now(retried.id)
         assert queue.redrive([failed.id], "original")
         assert queue.find_key("key") == failed.id
@@ -189,7 +189,7 @@ def test_operations_do_not_read_the_backlog(engine: Any, group: str | None, anal
         assert engine.poll(["mail"])
         queue.sweep()
         assert queue.cancel(retried.id)
-        assert queue.purge(JobFilter(ids=[failed.id])) == 1
+        assert queue.purge(RowFilter(ids=[failed.id])) == 1
 
     fresh = cost(engine, lifecycle, INDEX_ENTRIES, 3)
     queue.enqueue([JOB._replace(group=group), JOB._replace(delay=HOUR)] * 3_000)
@@ -212,7 +212,7 @@ def test_a_page_of_a_group_does_not_read_all_its_jobs(engine: Any) -> None:
     ids = [result.id for result in queue.enqueue([JOB._replace(group=group) for group in ["ada", "bob"] * 3_000])]
 
     for after in (None, ids[3_000]):
-        assert cost(engine, partial(queue.list_jobs, JobFilter(group="ada"), 20, after), INDEX_ENTRIES, 1) < 400
+        assert cost(engine, partial(queue.list_jobs, RowFilter(group="ada"), 20, after), INDEX_ENTRIES, 1) < 400
 
 
 def test_throttled_groups_cost_nothing_while_they_wait(engine: Any) -> None:

@@ -11,7 +11,7 @@ from rota.admin.plans import Missing, Outcome, Plan
 from rota.admin.selection import Scope, Selection
 from rota.client._async.batch import AsyncBatch
 from rota.client.stores import AsyncStore
-from rota.model.rows import JobFilter
+from rota.model.rows import RowFilter
 from rota.utils.commands import Command
 from rota.utils.formatting import pluralize
 
@@ -60,7 +60,7 @@ class CancelBatch(Action):
 
 
 def _members(batch: AsyncBatch) -> Purge:
-    return Purge(Selection(batch.queue, JobFilter("pending", batch=batch.id)))
+    return Purge(Selection(batch.queue, RowFilter("pending", batch=batch.id)))
 
 
 async def _has_callback(store: AsyncStore, batch: AsyncBatch) -> bool:

@@ -14,7 +14,7 @@ from rota.client.stores import AsyncStore
 from rota.engines.base.bulk import in_chunks
 from rota.model import rules
 from rota.model.checkpoints import ChildBatch, Children
-from rota.model.rows import JobFilter, JobRow
+from rota.model.rows import JobRow, RowFilter
 from rota.utils import units
 
 _SAMPLE_SIZE = 200
@@ -89,7 +89,7 @@ async def existing(session: Session, jobs: Iterable[tuple[str, int]]) -> set[int
         job.id
         for queue, ids in by_queue.items()
         for chunk in in_chunks(sorted(ids))
-        async for job in paging.scan(QueueContext(session, queue), JobFilter(ids=chunk), len(chunk))
+        async for job in paging.scan(QueueContext(session, queue), RowFilter(ids=chunk), len(chunk))
     }
 
 

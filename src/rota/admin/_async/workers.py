@@ -10,7 +10,7 @@ from rota.client._async import paging, runtime
 from rota.client._async.queue import AsyncQueue
 from rota.client.stores import AsyncStore
 from rota.model import consumers, rules
-from rota.model.rows import JobFilter
+from rota.model.rows import RowFilter
 from rota.records import RunningJob, WorkerRecord
 from rota.utils.units import seconds
 
@@ -55,7 +55,7 @@ async def current_workers(store: AsyncStore) -> list[WorkerRecord]:
     served = {name for worker in workers for name in worker.queues}
     leases, unfinished = defaultdict[str | None, list[RunningJob]](list), set()
     for name in [queue.name for queue in await store.overview() if queue.running and queue.name in served]:
-        rows, cursor = await paging.sample(store.queue(name).context, JobFilter("processing"), _MAX_LEASES, None, False)
+        rows, cursor = await paging.sample(store.queue(name).context, RowFilter("processing"), _MAX_LEASES, None, False)
         for row in rows:
             if (row.claim_expires_at or now) >= now:
                 leases[row.worker_id].append(RunningJob(row.id, name, row.name, seconds(row.claimed_at or now)))

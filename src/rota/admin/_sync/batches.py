@@ -12,7 +12,7 @@ from rota.admin.plans import Missing, Outcome, Plan
 from rota.admin.selection import Scope, Selection
 from rota.client._sync.batch import Batch
 from rota.client.stores import Store
-from rota.model.rows import JobFilter
+from rota.model.rows import RowFilter
 from rota.utils.commands import Command
 from rota.utils.formatting import pluralize
 
@@ -61,7 +61,7 @@ class CancelBatch(Action):
 
 
 def _members(batch: Batch) -> Purge:
-    return Purge(Selection(batch.queue, JobFilter("pending", batch=batch.id)))
+    return Purge(Selection(batch.queue, RowFilter("pending", batch=batch.id)))
 
 
 def _has_callback(store: Store, batch: Batch) -> bool:

@@ -15,7 +15,7 @@ from rota.client.context import QueueContext
 from rota.client.stores import Store
 from rota.engines.base.bulk import bulk_step, in_chunks
 from rota.model import checkpoints, rules
-from rota.model.rows import JobFilter, JobRow
+from rota.model.rows import JobRow, RowFilter
 from rota.records import RedriveResult
 from rota.utils.commands import Command
 from rota.utils.formatting import pluralize
@@ -117,9 +117,9 @@ class Purge(JobAction):
         for (name, state), ids in plan.scope.jobs.items():
             # The engine checks the state again, in the same atomic step as the deletion. Unless it was confirmed, only
             # the selection's state counts, or emptying a busy queue would miss the jobs that were just claimed.
-            where = JobFilter(state if plan.is_confirmed else self.selection.where.state)
+            where = RowFilter(state if plan.is_confirmed else self.selection.where.state)
             if state == "dead":
-                where = JobFilter("dead", until=plan.scope.last_death + 1)
+                where = RowFilter("dead", until=plan.scope.last_death + 1)
             for chunk in in_chunks(ids):
                 with bulk_step("purge", has_changes=bool(deleted)):
                     deleted += _delete(QueueContext(store.session, name), where, chunk)
@@ -135,7 +135,7 @@ class Purge(JobAction):
         return self.outcome(plan, deleted, message, len(deleted), descendants=descendants)
 
 
-def _delete(queue: QueueContext, where: JobFilter, ids: list[int]) -> list[int]:
+def _delete(queue: QueueContext, where: RowFilter, ids: list[int]) -> list[int]:
     """Delete those of the jobs that match, and return their IDs."""
     scope = queue.session.autocommit()
     count = runtime.call(scope.runner, queue.engine.purge, where._replace(ids=ids))

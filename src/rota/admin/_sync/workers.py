@@ -11,7 +11,7 @@ from rota.client._sync import paging, runtime
 from rota.client._sync.queue import Queue
 from rota.client.stores import Store
 from rota.model import consumers, rules
-from rota.model.rows import JobFilter
+from rota.model.rows import RowFilter
 from rota.records import RunningJob, WorkerRecord
 from rota.utils.units import seconds
 
@@ -56,7 +56,7 @@ def current_workers(store: Store) -> list[WorkerRecord]:
     served = {name for worker in workers for name in worker.queues}
     leases, unfinished = defaultdict[str | None, list[RunningJob]](list), set()
     for name in [queue.name for queue in store.overview() if queue.running and queue.name in served]:
-        rows, cursor = paging.sample(store.queue(name).context, JobFilter("processing"), _MAX_LEASES, None, False)
+        rows, cursor = paging.sample(store.queue(name).context, RowFilter("processing"), _MAX_LEASES, None, False)
         for row in rows:
             if (row.claim_expires_at or now) >= now:
                 leases[row.worker_id].append(RunningJob(row.id, name, row.name, seconds(row.claimed_at or now)))

@@ -19,7 +19,7 @@ from rota.client._sync import paging, runtime
 from rota.client.context import QueueContext
 from rota.engines.base.bulk import in_chunks
 from rota.errors import RotaError
-from rota.model.rows import JobFilter, JobRow
+from rota.model.rows import JobRow, RowFilter
 from rota.records import JobRecord
 from rota.utils.clock import monotonic
 from rota.utils.forks import ProcessLocal
@@ -135,7 +135,7 @@ def _wake_changed(watches: list[_Watch]) -> None:
         rows: dict[object, JobRow] = {}
         try:
             for ids in in_chunks(sorted({int(watch.waiter.address) for watch in group})):
-                for row in paging.scan(group[0].context, JobFilter(ids=ids), len(ids)):
+                for row in paging.scan(group[0].context, RowFilter(ids=ids), len(ids)):
                     rows[row.id] = _essence(row)
         except RotaError:
             rows.clear()  # Each call then reads its own job, and deals with the error in its own way.

@@ -8,7 +8,7 @@ from rota.engines.memory import queries
 from rota.engines.memory.connection import Connection
 from rota.engines.memory.state import MetricInterval, QueueState, StoreState
 from rota.model import metrics, rules
-from rota.model.rows import AuditRow, JobFilter, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
+from rota.model.rows import AuditRow, MetricRow, NewMetric, OverviewRow, Resolution, RowFilter, WorkerReport, WorkerRow
 
 
 class MemoryMonitoring:
@@ -136,7 +136,7 @@ def _search(store: StoreState, job_id: int | None, name: str | None) -> list[tup
             continue
         if holder := queue.key_holder(name):
             matches.append((queue.name, holder))
-        dead, _ = queries.list_jobs(store, queue, JobFilter("dead", group=name), 1, None, newest_first=True)
+        dead, _ = queries.list_jobs(store, queue, RowFilter("dead", group=name), 1, None, newest_first=True)
         if dead or name in queue.groups or name in queue.pauses:
             matches.append((queue.name, None))
     return matches

@@ -14,7 +14,7 @@ from rota.engines.memory.indexes import IdSet
 from rota.engines.memory.models import Category, Group, Job
 from rota.engines.memory.state import QueueState, StoreState
 from rota.model import explain, rules
-from rota.model.rows import ErrorGroupRow, ExplainInput, GroupRow, JobFilter, JobRow, StatsRow
+from rota.model.rows import ErrorGroupRow, ExplainInput, GroupRow, JobRow, RowFilter, StatsRow
 
 
 def get(store: StoreState, queue: QueueState, job_id: int) -> JobRow | None:
@@ -27,7 +27,7 @@ def find_key(store: StoreState, queue: QueueState, unique_key: str) -> int | Non
 
 
 def list_jobs(
-    store: StoreState, queue: QueueState, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
+    store: StoreState, queue: QueueState, where: RowFilter, limit: int, after: int | None, newest_first: bool = False
 ) -> tuple[list[JobRow], int | None]:
     """Return a page of matching jobs, and the cursor of the next page."""
     rows = []
@@ -39,7 +39,7 @@ def list_jobs(
     return rows, None
 
 
-def scan(queue: QueueState, where: JobFilter, after: int | None = None, reverse: bool = False) -> Iterator[Job]:
+def scan(queue: QueueState, where: RowFilter, after: int | None = None, reverse: bool = False) -> Iterator[Job]:
     """Yield the candidates for a filter in ID order. The caller checks them with `matches`."""
     if where.ids is None:
         indexes = [queue.by_category[category] for category in _categories(where)]
@@ -49,7 +49,7 @@ def scan(queue: QueueState, where: JobFilter, after: int | None = None, reverse:
         yield queue.jobs[job_id]
 
 
-def _categories(where: JobFilter) -> tuple[Category, ...]:
+def _categories(where: RowFilter) -> tuple[Category, ...]:
     if where.waiting is not None:
         return (where.waiting,)
     if where.state == "pending":
@@ -57,7 +57,7 @@ def _categories(where: JobFilter) -> tuple[Category, ...]:
     return get_args(Category) if where.state is None else (where.state,)
 
 
-def matches(job: Job, where: JobFilter) -> bool:
+def matches(job: Job, where: RowFilter) -> bool:
     """Whether a job satisfies a filter, apart from its `ids`."""
     return (
         where.state in (None, job.state)
@@ -77,10 +77,10 @@ def _died_at(job: Job) -> int:
     return job.finished_at or 0
 
 
-def failures(store: StoreState, queue: QueueState, where: JobFilter, limit: int) -> list[ErrorGroupRow]:
+def failures(store: StoreState, queue: QueueState, where: RowFilter, limit: int) -> list[ErrorGroupRow]:
     """Group the matching dead jobs by cause, most frequent first."""
     by_cause = defaultdict(list)
-    for job in scan(queue, JobFilter("dead")):
+    for job in scan(queue, RowFilter("dead")):
         if job.cause is not None and matches(job, where):
             by_cause[job.cause].append(job)
     rows = [_error_group(cause, by_cause[cause], store.now) for cause in sorted(by_cause)[: rules.CAUSE_LIMIT]]

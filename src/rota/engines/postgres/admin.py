@@ -11,7 +11,7 @@ from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits, queries
 from rota.engines.postgres.parameters import JSON, Handle, to_json, without_nulls
 from rota.model import rules
-from rota.model.rows import JobFilter
+from rota.model.rows import RowFilter
 
 NEXT_ID = Statement("SELECT nextval('{schema}.id_sequence')")
 PURGE_CHUNK = Statement(
@@ -25,7 +25,7 @@ SWEEP_KEYS = Statement("SELECT * FROM {schema}.sweep_keys(%s, %s, %s)")
 STORE_OPTIONS = Statement(f"SELECT {{schema}}.store_options(%s, %s, {JSON}, {JSON}, %s)")
 
 
-def purge(queue: Handle, where: JobFilter) -> Steps[int]:
+def purge(queue: Handle, where: RowFilter) -> Steps[int]:
     """Delete matching jobs in chunks. Jobs enqueued meanwhile stay, such as the callback of a purged batch."""
     ((end_id,),) = yield NEXT_ID, ()
     now, name, encoded = queue.now(), queue.name, queries.encode_filter(where)

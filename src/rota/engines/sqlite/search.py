@@ -19,10 +19,10 @@ from rota.engines.sqlite.rows import (
     StoredQueue,
 )
 from rota.model import rules
-from rota.model.rows import ErrorGroupRow, JobFilter, JobRow
+from rota.model.rows import ErrorGroupRow, JobRow, RowFilter
 from rota.utils.units import MINUTE
 
-# The SQL condition for each field of `JobFilter`.
+# The SQL condition for each field of `RowFilter`.
 LIVE_CONDITIONS = {
     "state": "(token IS NULL) = (:state = 'pending')",
     "group": "group_id = (SELECT id FROM rota_groups WHERE queue_id = :queue_id AND name = :group)",
@@ -63,7 +63,7 @@ class _Page(NamedTuple):
 
 
 def list_jobs(
-    db: Database, queue: StoredQueue, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
+    db: Database, queue: StoredQueue, where: RowFilter, limit: int, after: int | None, newest_first: bool = False
 ) -> tuple[list[JobRow], int | None]:
     """Return a page of matching jobs and the next page's cursor."""
     job_ids, cursor = find_ids(db, queue, where, limit, after, newest_first)
@@ -77,7 +77,7 @@ def list_jobs(
 
 
 def find_ids(
-    db: Database, queue: StoredQueue, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
+    db: Database, queue: StoredQueue, where: RowFilter, limit: int, after: int | None, newest_first: bool = False
 ) -> tuple[list[int], int | None]:
     """Like `list_jobs`, but return only IDs."""
     if after is None:
@@ -103,7 +103,7 @@ def find_ids(
     return job_ids[:limit], job_ids[limit - 1] if len(job_ids) > limit else cursor
 
 
-def _plan_scans(db: Database, where: JobFilter, params: Params, page: _Page) -> Iterator[_Scan]:
+def _plan_scans(db: Database, where: RowFilter, params: Params, page: _Page) -> Iterator[_Scan]:
     if where.state in (None, "pending", "processing"):
         yield _Scan(_live_source(db, where, params, page), _condition(where, LIVE_CONDITIONS))
     for state in ("done", "dead"):
@@ -111,7 +111,7 @@ def _plan_scans(db: Database, where: JobFilter, params: Params, page: _Page) -> 
             yield _Scan(_finished_source(db, where, params, state), _condition(where, FINISHED_CONDITIONS))
 
 
-def _live_source(db: Database, where: JobFilter, params: Params, page: _Page) -> str:
+def _live_source(db: Database, where: RowFilter, params: Params, page: _Page) -> str:
     if where.ids is not None:
         return f"rota_jobs NOT INDEXED WHERE id IN {IDS}"
     if where.state == "processing":
@@ -129,7 +129,7 @@ def _live_source(db: Database, where: JobFilter, params: Params, page: _Page) ->
     return LIVE_BY_ID
 
 
-def _finished_source(db: Database, where: JobFilter, params: Params, state: str) -> str:
+def _finished_source(db: Database, where: RowFilter, params: Params, state: str) -> str:
     if where.ids is not None:
         return f"rota_finished_jobs NOT INDEXED WHERE id IN {IDS} AND state = '{state}'"
     if where.batch is not None:
@@ -159,7 +159,7 @@ def _is_sortable(db: Database, source: str, params: Params) -> bool:
     return db.count(source, rules.COUNT_LIMIT, **params) < rules.COUNT_LIMIT
 
 
-def _condition(where: JobFilter, conditions: dict[str, str]) -> str:
+def _condition(where: RowFilter, conditions: dict[str, str]) -> str:
     used = [condition for field, condition in conditions.items() if getattr(where, field) is not None]
     return " AND ".join(["queue_id = :queue_id", *used])
 
@@ -175,7 +175,7 @@ def _select_causes(source: str) -> str:
         SELECT value FROM causes WHERE value IS NOT NULL"""
 
 
-def failures(db: Database, queue: StoredQueue, where: JobFilter, limit: int) -> list[ErrorGroupRow]:
+def failures(db: Database, queue: StoredQueue, where: RowFilter, limit: int) -> list[ErrorGroupRow]:
     """Group the matching dead jobs by cause, most frequent first."""
     source = DEAD_BY_TIME if where.group is None else DEAD_IN_GROUP
     params = where._asdict() | {
@@ -185,7 +185,7 @@ def failures(db: Database, queue: StoredQueue, where: JobFilter, limit: int) -> 
     }
     if where.cause is None:
         # Only the causes that have a match count towards the limit. Without a filter, they all do.
-        cap = f"LIMIT {rules.CAUSE_LIMIT}" if where == JobFilter("dead") else ""
+        cap = f"LIMIT {rules.CAUSE_LIMIT}" if where == RowFilter("dead") else ""
         causes = db.column(f"{_select_causes(source)} {cap}", **params)
     else:
         causes = [where.cause]

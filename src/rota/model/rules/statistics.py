@@ -7,7 +7,7 @@ from functools import cache
 from typing import get_args
 
 from rota.model.metrics import interval_start
-from rota.model.rows import ErrorGroupRow, JobFilter, JobRow, OverviewRow, State, StatsRow, convert
+from rota.model.rows import ErrorGroupRow, JobRow, OverviewRow, RowFilter, State, StatsRow, convert
 from rota.model.rules.constants import COUNT_LIMIT, FAILED, HISTORY_MINUTES, MINUTE_COUNT_LIMIT
 from rota.model.rules.lifecycle import last_failure_time
 from rota.utils.tracebacks import error_cause
@@ -44,7 +44,7 @@ def count_minutes(times: Iterable[int], now: int, *, capped: bool) -> list[int]:
     return [min(count, MINUTE_COUNT_LIMIT) for count in counts] if capped else counts
 
 
-def group_retrying(jobs: Iterable[JobRow], where: JobFilter, now: int, *, capped: bool) -> list[ErrorGroupRow]:
+def group_retrying(jobs: Iterable[JobRow], where: RowFilter, now: int, *, capped: bool) -> list[ErrorGroupRow]:
     """Group retrying jobs by the cause of their latest failure, as engines do for dead letters."""
     cause_of = cache(error_cause)
     by_cause: dict[str, list[tuple[int, int, str]]] = {}
@@ -70,7 +70,7 @@ def latest_failure(job: JobRow) -> tuple[int, str]:
     return failed_at, job.last_error or FAILED
 
 
-def matches_failure(where: JobFilter, failed_at: int, error: str, cause: str) -> bool:
+def matches_failure(where: RowFilter, failed_at: int, error: str, cause: str) -> bool:
     """Apply a filter for dead letters to the latest failure of a retrying job."""
     return (
         where.reason is None  # Only dead letters have a reason.
