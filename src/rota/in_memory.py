@@ -23,7 +23,7 @@ from typing import Any, Generic
 
 from rota.client import options
 from rota.client._sync.protocols import Lease, Transport
-from rota.client.session import POLL_INTERVAL
+from rota.client.open_store import POLL_INTERVAL
 from rota.model.rules import TRANSPORT_JOB_OPTIONS
 from rota.utils import forks, units, validation
 from rota.utils.clock import Clock, ControllableClock, clock_reader, monotonic

@@ -6,8 +6,9 @@ from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Any
 
 from rota.client._async.runtime import run_blocking
-from rota.client.session import Random, Session, StoreUrl, Target
+from rota.client.open_store import OpenStore, Random
 from rota.client.stores import AsyncStore, Store
+from rota.client.urls import StoreUrl, Target
 from rota.serialization.codecs import MAX_PAYLOAD_BYTES, Codec
 from rota.utils.clock import Clock
 from rota.utils.redaction import hides_locals
@@ -52,7 +53,7 @@ def open(
         ...     queue.claim_one().payload
         {'to': 'ada@example.com'}
     """
-    return Store(Session(url, clock, codec, rng, max_payload_bytes, engine_options))
+    return Store(OpenStore(url, clock, codec, rng, max_payload_bytes, engine_options))
 
 
 def aopen(
@@ -83,13 +84,13 @@ def aopen(
         ...         await store.queue("emails").enqueue({"to": "ada@example.com"})
     """
     location = StoreUrl(url)
-    return PendingStore(lambda: Session(location, clock, codec, rng, max_payload_bytes, engine_options))
+    return PendingStore(lambda: OpenStore(location, clock, codec, rng, max_payload_bytes, engine_options))
 
 
 class PendingStore:
     """A store that opens when it is awaited or entered."""
 
-    def __init__(self, connect: Callable[[], Session]) -> None:
+    def __init__(self, connect: Callable[[], OpenStore]) -> None:
         self._connect = hides_locals(connect)
         self._store: AsyncStore | None = None
 

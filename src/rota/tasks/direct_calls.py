@@ -7,7 +7,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import TypeVar
 
-from rota.client.session import running_job
+from rota.client.running_job import running_job
 from rota.tasks import swallowed
 from rota.tasks.outcomes import Fail, Retry, Snooze
 

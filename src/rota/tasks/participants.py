@@ -14,9 +14,10 @@ from dataclasses import dataclass, field
 from functools import cache
 from importlib import import_module
 from types import ModuleType
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
-from rota.client.session import Tx
+from rota.client.running_job import JobInProgress
+from rota.client.transactions import Tx
 
 T = TypeVar("T")
 
@@ -103,3 +104,9 @@ def of_job(job: Any, *, is_async: bool) -> list[Participant]:
 @cache
 def _load(module: str) -> ModuleType:
     return import_module(module)
+
+
+class Host(JobInProgress, Protocol):
+    """The running job, as its participants' middleware sees it."""
+
+    participants: tuple[Participant, ...]

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from types import FrameType
-from typing import Any, NamedTuple, Protocol, Self
+from typing import Any, NamedTuple, Protocol, Self, cast
 
-from rota.client.session import running_job
+from rota.client.running_job import running_job
 from rota.utils.event_loops import running_task
 
 MAX_RECORDS = 100
@@ -75,7 +75,7 @@ def watched_function() -> Watched | None:
     """Return the innermost step, micro-batch call or job that the caller is in."""
     job, watch = running_job.get(), _watch.get()
     # `drain` and eager mode can run another job inside a step.
-    return watch if watch is not None and watch.job is job else job
+    return watch if watch is not None and watch.job is job else cast("Watched | None", job)
 
 
 def record(request: Request) -> None:

@@ -16,9 +16,9 @@ from concurrent.futures import Executor
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from contextvars import ContextVar, copy_context
 from importlib import import_module
-from typing import Any
+from typing import Any, cast
 
-from rota.client.session import running_job
+from rota.client.running_job import running_job
 from rota.tasks.resources import Resource, aopen_resources, open_resources
 from rota.tasks.transaction_guard import TransactionGuard, roll_back
 from rota.utils.django import asgiref_internals, blocks, cursors, django_internals, locale
@@ -26,6 +26,7 @@ from rota.utils.django.cursors import close_cursors, tracked_cursors
 from rota.utils.django.late_calls import LateExecutor
 from rota.utils.django.project import is_set_up
 from rota.utils.event_loops import forget_running_loop
+from rota.worker.jobs import TrackedJob
 
 _borrowed_thread: ContextVar[int | None] = ContextVar("rota_borrowed_thread", default=None)
 _thread = threading.local()
@@ -172,7 +173,7 @@ def _clean_up_thread(error: BaseException | None = None) -> None:
 
 def _record_locale() -> Iterator[None]:
     """Record the locale that the app's middleware has activated, and any that the handler leaves active."""
-    job = running_job.get()
+    job = cast("TrackedJob", running_job.get())
     job.record_locale(locale.current())  # If the handler hangs, its hooks run before it has ended.
     try:
         yield

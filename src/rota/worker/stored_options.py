@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
-from rota.client.session import Session
+from rota.client.open_store import OpenStore
 from rota.engines.protocol import Calls, QueueEngine
 from rota.model import rates
 from rota.model.rows import LimitRow, QueueOptions
@@ -17,7 +17,7 @@ from rota.worker.pacer import Pacer
 class StoredOptions:
     """Stores one queue's options at start-up, and again if the store loses them."""
 
-    def __init__(self, config: QueueConfig, engine: QueueEngine, session: Session, is_transport: bool) -> None:
+    def __init__(self, config: QueueConfig, engine: QueueEngine, session: OpenStore, is_transport: bool) -> None:
         self.conflict: str | None = None
         """Why the declared options cannot be stored, and the fix. Meanwhile the queue is not served."""
         self.is_stored = False

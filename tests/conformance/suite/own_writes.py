@@ -142,7 +142,7 @@ def test_transaction_sees_its_own_checkpoint(sync_store: rota.Store, clock: Manu
         job.call("claim")
 
     with sync_store.transaction() as tx:
-        engine = sync_store.session.scope(tx, False).bind(job.queue.context.engine)
+        engine = sync_store.session.write_target(tx, False).bind(job.queue.context.engine)
         assert save_checkpoint(engine, job.lease.claim, "step:charge", "1")
         assert job.call("retry", tx)
         assert job.call("replace", tx) == ("another job" if max_attempts == 1 else "refused")
@@ -154,6 +154,6 @@ def test_transaction_sees_its_own_wait(sync_store: rota.Store, clock: ManualCloc
     job.call("claim")
 
     with sync_store.transaction() as tx:
-        engine = sync_store.session.scope(tx, False).bind(job.queue.context.engine)
+        engine = sync_store.session.write_target(tx, False).bind(job.queue.context.engine)
         assert engine.settle([Settlement(job.lease.claim, "release", wake_on="signal:go")]) == ["pending"]
         assert job.call("replace", tx) == "refused"

@@ -33,7 +33,7 @@ def check_leases_are_refused(sample: SampleQueue, claims: list[Claim]) -> None:
     engine.save_output([OutputRow(claim, "~late", "1") for claim in claims])
 
     with sample.store.transaction() as tx:
-        in_transaction = sample.store.session.scope(tx, False).bind(engine)
+        in_transaction = sample.store.session.write_target(tx, False).bind(engine)
         assert not any(in_transaction.heartbeat(claims, SECOND))
         for claim in claims:
             with pytest.raises(rota.LeaseLost):

@@ -18,7 +18,7 @@ from django.conf import settings
 from django.db import OperationalError, connection, transaction
 
 import rota
-from rota.client.session import running_job
+from rota.client.running_job import running_job
 from rota.testing import ManualClock
 
 settings.configure(INSTALLED_APPS=["rota.contrib.django"], **json.loads(Path("settings.json").read_text()))

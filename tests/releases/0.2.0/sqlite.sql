@@ -367,7 +367,6 @@ CREATE TABLE rota_pauses (
     reason TEXT,
     PRIMARY KEY (queue_id, group_name)
 ) WITHOUT ROWID;
-INSERT INTO "rota_pauses" VALUES(3,'consumer mails',1800000031000000,1800000091000000,NULL);
 INSERT INTO "rota_pauses" VALUES(6,'b',1800000033000000,NULL,'job 79 died: the step is wrong');
 INSERT INTO "rota_pauses" VALUES(6,'d',1800000033000000,1800007200000000,'asked by a customer');
 INSERT INTO "rota_pauses" VALUES(8,'',1800000033000000,1800003600000000,'until the release');

@@ -7,14 +7,14 @@ from dataclasses import replace
 from rota.admin._async import selecting
 from rota.admin.selection import Selection, died_at
 from rota.client import conversions
-from rota.client.context import QueueContext
+from rota.client.bound_queue import BoundQueue
 from rota.model import rules
 from rota.model.rows import ErrorGroupRow, RowFilter
 from rota.records import ErrorGroup
 from rota.utils.tracebacks import error_cause
 
 
-async def search_failures(queue: QueueContext, where: RowFilter, *, retrying: bool) -> list[ErrorGroup]:
+async def search_failures(queue: BoundQueue, where: RowFilter, *, retrying: bool) -> list[ErrorGroup]:
     """Like `Queue.failures`, but read the jobs themselves, until `rules.COUNT_LIMIT` of them have matched."""
     selection = Selection(queue.name, where, ignore_case=True)
     filters = [where._replace(state="pending", waiting="retrying"), where._replace(state="processing")]

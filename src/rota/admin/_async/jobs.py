@@ -10,7 +10,7 @@ from rota.admin._async.job_action import JobAction
 from rota.admin.plans import Advice, Outcome, Plan, describe_place
 from rota.admin.selection import Scope
 from rota.client._async import cancellation, runtime, workflows
-from rota.client.context import QueueContext
+from rota.client.bound_queue import BoundQueue
 from rota.client.stores import AsyncStore
 from rota.engines.base.bulk import bulk_step, in_chunks
 from rota.model import checkpoints, rules
@@ -106,7 +106,7 @@ class Purge(JobAction):
     def summarize(self, jobs: str) -> str:
         return f"delete {jobs} from {describe_place(self.selection.queue, self.selection.where.group)}"
 
-    async def leave_out(self, queue: QueueContext, jobs: list[JobRow]) -> dict[int, str]:
+    async def leave_out(self, queue: BoundQueue, jobs: list[JobRow]) -> dict[int, str]:
         if self.selection.ids or self.selection.state != "done":
             return {}
         return dict.fromkeys(await workflows.needed_children(queue.session, jobs), "needed by an unfinished workflow")
@@ -121,11 +121,11 @@ class Purge(JobAction):
                 where = RowFilter("dead", until=plan.scope.last_death + 1)
             for chunk in in_chunks(ids):
                 with bulk_step("purge", has_changes=bool(deleted)):
-                    deleted += await _delete(QueueContext(store.session, name), where, chunk)
+                    deleted += await _delete(BoundQueue(store.session, name), where, chunk)
         # Descendants go last, because some of them may be in the plan themselves.
         for name in plan.scope.queues:
             named = plan.scope.ids(name) if self.selection.ids and plan.count <= rules.CHUNK_SIZE else None
-            await workflows.delete_descendants(QueueContext(store.session, name), "purge", named)
+            await workflows.delete_descendants(BoundQueue(store.session, name), "purge", named)
         place = (
             "" if self.selection.ids else f" from {describe_place(self.selection.queue, self.selection.where.group)}"
         )
@@ -134,7 +134,7 @@ class Purge(JobAction):
         return self.outcome(plan, deleted, message, len(deleted), descendants=descendants)
 
 
-async def _delete(queue: QueueContext, where: RowFilter, ids: list[int]) -> list[int]:
+async def _delete(queue: BoundQueue, where: RowFilter, ids: list[int]) -> list[int]:
     """Delete those of the jobs that match, and return their IDs."""
     scope = queue.session.autocommit()
     count = await runtime.call(scope.runner, queue.engine.purge, where._replace(ids=ids))
@@ -166,7 +166,7 @@ class Cancel(JobAction):
     def summarize(self, jobs: str) -> str:
         return f"delete {jobs} without cleanup" if self.force else f"cancel {jobs}"
 
-    async def leave_out(self, queue: QueueContext, jobs: list[JobRow]) -> dict[int, str]:
+    async def leave_out(self, queue: BoundQueue, jobs: list[JobRow]) -> dict[int, str]:
         finished = [job for job in jobs if job.state not in self.equal_states]
         return {job.id: self.requirement for job in finished if self.force or not await _can_clean_up(queue, job)}
 
@@ -175,7 +175,7 @@ class Cancel(JobAction):
         # Children first, because their parent would take them along, and they would then seem to be skipped.
         jobs = [(job_id, name) for name in plan.scope.queues for job_id in plan.scope.ids(name)]
         for name, run in groupby(sorted(jobs, reverse=True), key=lambda job: job[1]):
-            queue = QueueContext(store.session, name)
+            queue = BoundQueue(store.session, name)
             for chunk in in_chunks([job_id for job_id, _ in run]):
                 with bulk_step("cancel", has_changes=bool(cancelled)):
                     cancelled += await cancellation.cancel_many(queue, sorted(chunk), force=self.force)
@@ -186,7 +186,7 @@ class Cancel(JobAction):
         return self.outcome(plan, cancelled, message, self.selection.in_order(cancelled), descendants=descendants)
 
 
-async def _can_clean_up(queue: QueueContext, job: JobRow) -> bool:
+async def _can_clean_up(queue: BoundQueue, job: JobRow) -> bool:
     """Return whether cancelling a finished job would redrive it."""
     names = [checkpoints.STARTED, checkpoints.CANCEL]
     started, request = await runtime.call(queue.session.engine, queue.engine.checkpoint_values, job.id, names)
@@ -212,7 +212,7 @@ class RunNow(JobAction):
     def summarize(self, jobs: str) -> str:
         return f"make {jobs} in {describe_place(self.selection.queue, self.selection.where.group)} ready"
 
-    async def leave_out(self, queue: QueueContext, jobs: list[JobRow]) -> dict[int, str]:
+    async def leave_out(self, queue: BoundQueue, jobs: list[JobRow]) -> dict[int, str]:
         now, reasons = queue.session.engine.now(), {}
         for job in jobs:
             if job.state != "pending":

@@ -8,8 +8,8 @@ from typing import Literal
 
 from rota.admin.selection import Selection
 from rota.client._async import cancellation, paging, runtime, workflows
-from rota.client.context import QueueContext
-from rota.client.session import Session
+from rota.client.bound_queue import BoundQueue
+from rota.client.open_store import OpenStore
 from rota.client.stores import AsyncStore
 from rota.engines.base.bulk import in_chunks
 from rota.model import rules
@@ -44,7 +44,7 @@ async def locate(store: AsyncStore, selection: Selection) -> dict[str, list[int]
     return dict(by_queue)
 
 
-async def select(queue: QueueContext, selection: Selection, ids: list[int] | None) -> AsyncIterator[list[JobRow]]:
+async def select(queue: BoundQueue, selection: Selection, ids: list[int] | None) -> AsyncIterator[list[JobRow]]:
     """Yield a queue's selected jobs in chunks, without their payloads and results."""
     where, remaining = selection.engine_filter, selection.limit or units.MAX_INT32
     # Newest first, so that jobs which arrive in the meantime cannot keep the scan going. A limit ends it anyway.
@@ -65,7 +65,7 @@ async def select(queue: QueueContext, selection: Selection, ids: list[int] | Non
 
 
 async def page(
-    queue: QueueContext, selection: Selection, limit: int, after: int | None, newest_first: bool
+    queue: BoundQueue, selection: Selection, limit: int, after: int | None, newest_first: bool
 ) -> paging.Page:
     """Return up to `limit` selected jobs for a list, at a cost that does not grow with the queue."""
     where = selection.engine_filter
@@ -80,7 +80,7 @@ async def page(
     return paging.Page([queue.record(job) for job in found[:limit]], found[limit - 1].id if found[limit:] else after)
 
 
-async def existing(session: Session, jobs: Iterable[tuple[str, int]]) -> set[int]:
+async def existing(session: OpenStore, jobs: Iterable[tuple[str, int]]) -> set[int]:
     """Return the IDs of those jobs, given with their queues, that are still stored."""
     by_queue = defaultdict(set)
     for queue, job_id in jobs:
@@ -89,11 +89,11 @@ async def existing(session: Session, jobs: Iterable[tuple[str, int]]) -> set[int
         job.id
         for queue, ids in by_queue.items()
         for chunk in in_chunks(sorted(ids))
-        async for job in paging.scan(QueueContext(session, queue), RowFilter(ids=chunk), len(chunk))
+        async for job in paging.scan(BoundQueue(session, queue), RowFilter(ids=chunk), len(chunk))
     }
 
 
-async def descendants(queue: QueueContext, ids: list[int], reach: Reach) -> dict[int, list[tuple[str, JobRow]]]:
+async def descendants(queue: BoundQueue, ids: list[int], reach: Reach) -> dict[int, list[tuple[str, JobRow]]]:
     """Return, for each of these jobs that has any, the descendants that go along with it, and their queues."""
     found = defaultdict[int, list[tuple[str, JobRow]]](list)
     # Each entry has a queue, and maps some of its jobs to their selected ancestors.
@@ -106,11 +106,11 @@ async def descendants(queue: QueueContext, ids: list[int], reach: Reach) -> dict
                 if children:
                     found[roots[parent]] += [(batch.queue, job) for job in children]
                     below = {job.id: roots[parent] for job in children}
-                    stack.append((QueueContext(queue.session, batch.queue), below))
+                    stack.append((BoundQueue(queue.session, batch.queue), below))
     return dict(found)
 
 
-async def _batches(queue: QueueContext, ids: list[int], reach: Reach) -> list[tuple[int, ChildBatch, set[str]]]:
+async def _batches(queue: BoundQueue, ids: list[int], reach: Reach) -> list[tuple[int, ChildBatch, set[str]]]:
     """Return each batch of children, with its parent's ID and the states in which its members are affected."""
     live = {"pending", "processing"}
     if reach == "cancel":

@@ -15,7 +15,7 @@ from rota.admin.plans import Advice, Outcome, Plan, describe_counts, describe_jo
 from rota.admin.selection import Scope, Selection, died_at
 from rota.admin.status import state_label
 from rota.client._sync import workflows
-from rota.client.context import QueueContext
+from rota.client.bound_queue import BoundQueue
 from rota.client.stores import Store
 from rota.model.rows import JobRow, State
 from rota.utils.formatting import format_count, pluralize
@@ -46,7 +46,7 @@ class JobAction(Action):
     def summarize(self, jobs: str) -> str:
         """Return the plan's summary, given a description of its jobs."""
 
-    def leave_out(self, queue: QueueContext, jobs: list[JobRow]) -> dict[int, str]:
+    def leave_out(self, queue: BoundQueue, jobs: list[JobRow]) -> dict[int, str]:
         """Return the IDs of those jobs that the action must not or cannot change, each with the reason."""
         return {}
 
@@ -86,12 +86,10 @@ class JobAction(Action):
         self._describe(plan, Counter(along[job_id] for job_id in plan.scope.descendants), effects)
         return plan
 
-    def _read(
-        self, store: Store, confirmed: Scope | None
-    ) -> Iterator[tuple[QueueContext, list[JobRow], dict[int, str]]]:
+    def _read(self, store: Store, confirmed: Scope | None) -> Iterator[tuple[BoundQueue, list[JobRow], dict[int, str]]]:
         """Yield the selected jobs in chunks, each with the reasons for those that are left out."""
         for name, ids in (selecting.locate(store, self.selection)).items():
-            queue, scope = QueueContext(store.session, name), confirmed or Scope()
+            queue, scope = BoundQueue(store.session, name), confirmed or Scope()
             states = {id: state for (other, state), part in scope.jobs.items() if other == name for id in part}
             if confirmed is not None and ids is None:
                 ids = sorted(states)

@@ -13,7 +13,7 @@ from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused
 from rota.admin.selection import Scope
 from rota.admin.status import has_failed_to_read
 from rota.client._sync import runtime
-from rota.client.context import QueueContext
+from rota.client.bound_queue import BoundQueue
 from rota.client.stores import Store
 from rota.errors import PayloadError
 from rota.model import checkpoints
@@ -141,7 +141,7 @@ def _load(store: Store, queue: str, job_id: int) -> tuple[JobRecord, list[Step]]
     return job, store.queue(queue).steps(job_id)
 
 
-def _replace(queue: QueueContext, job_id: int, signal: str, value: Any) -> bool:
+def _replace(queue: BoundQueue, job_id: int, signal: str, value: Any) -> bool:
     """Replace a signal's value, unless the job has started another attempt in the meantime."""
     session, key = queue.session, f"signal:{signal}"
     text = to_text(session.checkpoint_codec, value, session.max_payload_bytes)

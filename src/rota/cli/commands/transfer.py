@@ -15,7 +15,7 @@ import rota
 from rota.cli import files, options, output
 from rota.cli.context import CliContext, check_shared, current_user
 from rota.client import transfer
-from rota.client.session import StoreUrl, open_target
+from rota.client.urls import StoreUrl, open_target
 from rota.engines.protocol import Engine
 from rota.utils.commands import shell_join
 from rota.utils.formatting import pluralize

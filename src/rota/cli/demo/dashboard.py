@@ -15,7 +15,7 @@ from rota.cli import output
 from rota.cli.demo.history import create_history
 from rota.cli.errors import CommandError, ExitCode
 from rota.cli.supervisor import Supervisor
-from rota.client.session import StoreUrl
+from rota.client.urls import StoreUrl
 
 _WORKERS = ("worker-1", "worker-2")
 _POLL_INTERVAL = 0.1

@@ -7,9 +7,10 @@ from contextlib import suppress
 
 from rota.client import claims
 from rota.client._async import runtime
+from rota.client.bound_queue import BoundQueue
 from rota.client.claims import ClaimedJob
-from rota.client.context import QueueContext
-from rota.client.session import POLL_INTERVAL, Tx
+from rota.client.open_store import POLL_INTERVAL
+from rota.client.transactions import Tx
 from rota.errors import EngineBusy, RotaError
 from rota.model import consumers, rules
 from rota.model.rows import Claim, ClaimRequest, Settlement
@@ -25,7 +26,7 @@ _PRUNE_CATCH_UP_INTERVAL = units.SECOND
 
 
 async def claim(
-    context: QueueContext,
+    context: BoundQueue,
     worker_id: str | None,
     n: int,
     visibility: Duration | None,
@@ -52,7 +53,7 @@ async def claim(
     return await _claim_blocking(context, request, timeout)
 
 
-async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Claim]:
+async def _claim_once(context: BoundQueue, request: ClaimRequest) -> list[Claim]:
     session, name = context.session, context.name
     session.check_writable()
     now = session.engine.now()
@@ -72,7 +73,7 @@ async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Clai
     return result.claims
 
 
-async def _mark_as_served(context: QueueContext, now: int) -> None:
+async def _mark_as_served(context: BoundQueue, now: int) -> None:
     session = context.session
     session.marked_at[context.name] = now
     record = session.engine.queue(rules.BINDINGS_QUEUE, {}).for_worker()
@@ -82,7 +83,7 @@ async def _mark_as_served(context: QueueContext, now: int) -> None:
         await runtime.call(session.engine, record.prune)
 
 
-async def _prune(context: QueueContext, now: int) -> None:
+async def _prune(context: BoundQueue, now: int) -> None:
     """Free some expired keys, rates and pauses, which would pile up in a queue that no worker sweeps."""
     session = context.session
     session.prune_due_at[context.name] = now + _PRUNE_INTERVAL
@@ -91,7 +92,7 @@ async def _prune(context: QueueContext, now: int) -> None:
             session.prune_due_at[context.name] = now + _PRUNE_CATCH_UP_INTERVAL
 
 
-async def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout: int) -> list[Claim]:
+async def _claim_blocking(context: BoundQueue, request: ClaimRequest, timeout: int) -> list[Claim]:
     deadline = monotonic() + units.seconds(timeout)
     with context.session.notifier.waiting(runtime.Waiter(context.address)) as waiter:
         while True:
@@ -110,7 +111,7 @@ async def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout:
             await waiter.wait(min(remaining, sleep))
 
 
-async def _time_until_due(context: QueueContext, claim_started_at: float) -> float:
+async def _time_until_due(context: BoundQueue, claim_started_at: float) -> float:
     """Return how many seconds to sleep after an empty claim."""
     if context.session.controllable_clock is not None:
         return POLL_INTERVAL  # Moving the clock wakes the waiter.
@@ -122,7 +123,7 @@ async def _time_until_due(context: QueueContext, claim_started_at: float) -> flo
 
 
 async def _claim_with_autojump(
-    context: QueueContext, request: ClaimRequest, timeout: int, clock: ControllableClock
+    context: BoundQueue, request: ClaimRequest, timeout: int, clock: ControllableClock
 ) -> list[Claim]:
     """Advance the test clock instead of sleeping."""
     deadline = clock.now_microseconds() + timeout
@@ -134,14 +135,14 @@ async def _claim_with_autojump(
         clock.jump_to(deadline if next_due.due_at is None else min(next_due.due_at, deadline))
 
 
-async def settle(context: QueueContext, job: ClaimedJob, settlement: Settlement, tx: Tx) -> bool:
+async def settle(context: BoundQueue, job: ClaimedJob, settlement: Settlement, tx: Tx) -> bool:
     """Settle one job and return whether its lease was valid."""
     return belongs_to(context, job, tx) and await settle_many(context, [(job, settlement)], tx) == 1
 
 
-async def settle_many(context: QueueContext, entries: Sequence[tuple[ClaimedJob, Settlement]], tx: Tx) -> int:
+async def settle_many(context: BoundQueue, entries: Sequence[tuple[ClaimedJob, Settlement]], tx: Tx) -> int:
     """Settle jobs of this queue in one operation and return how many leases were valid."""
-    scope = context.session.scope(tx, runtime.IS_ASYNC)
+    scope = context.session.write_target(tx, runtime.IS_ASYNC)
     if not entries:
         return 0
     # Announce first, or the worker's heartbeat could mistake the settled job for a lost lease.
@@ -168,10 +169,10 @@ async def settle_many(context: QueueContext, entries: Sequence[tuple[ClaimedJob,
     return len(valid) - valid.count(False)
 
 
-async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Duration | None, tx: Tx) -> set[ClaimedJob]:
+async def renew(context: BoundQueue, jobs: Sequence[ClaimedJob], extend: Duration | None, tx: Tx) -> set[ClaimedJob]:
     """Renew leases and store new progress. Return the jobs whose leases are still valid."""
     extension = None if extend is None else units.positive(extend, "extend")
-    scope = context.session.scope(tx, runtime.IS_ASYNC)
+    scope = context.session.write_target(tx, runtime.IS_ASYNC)
     jobs = [job for job in jobs if belongs_to(context, job, tx)]
     if not jobs:
         return set()
@@ -201,7 +202,7 @@ async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Durat
     return renewed
 
 
-def belongs_to(context: QueueContext, job: ClaimedJob, tx: Tx) -> bool:
+def belongs_to(context: BoundQueue, job: ClaimedJob, tx: Tx) -> bool:
     """Return whether a job was claimed from this queue. In a transaction, raise `LeaseLost` if it was not."""
     is_own = context.is_same_queue(claims.check_job(job).context)
     if not is_own and tx is not None:

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import AsyncIterator
 
 from rota.client._async import runtime
-from rota.client.session import POLL_INTERVAL, Session
+from rota.client.open_store import POLL_INTERVAL, OpenStore
 from rota.engines.protocol import Subscription
 from rota.utils.clock import monotonic
 from rota.utils.exports import public
@@ -18,7 +18,7 @@ from rota.utils.notifier import Notifier, Waiter, channel_address
 class AsyncListener(AsyncIterator[str | None]):
     """An iterator over a channel's notifications, created with `store.listen()`."""
 
-    def __init__(self, session: Session, channel: str, timeout: float) -> None:
+    def __init__(self, session: OpenStore, channel: str, timeout: float) -> None:
         self._session = session
         self._timeout = timeout
         self._received: deque[str | None] = deque()

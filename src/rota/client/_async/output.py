@@ -7,8 +7,9 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
 from rota.client._async import runtime
-from rota.client.context import QueueContext
-from rota.client.session import POLL_INTERVAL, Tx
+from rota.client.bound_queue import BoundQueue
+from rota.client.open_store import POLL_INTERVAL
+from rota.client.transactions import Tx
 from rota.errors import MissingJob, PayloadError
 from rota.model.output import HEAD, IDS_PER_CHUNK, Head, Output, chunk_name
 from rota.records import StreamEntry
@@ -19,16 +20,16 @@ _MIN_PAGE_SIZE, _MAX_PAGE_SIZE = 2, 256
 _MIN_POLL_INTERVAL = 0.02
 
 
-async def resume(context: QueueContext, output: Output) -> None:
+async def resume(context: BoundQueue, output: Output) -> None:
     """Find out, once, where the output of a job's earlier runs ends."""
     if not output.is_resumed:
         (head,) = await runtime.call(context.session.engine, context.engine.checkpoint_values, output.claim.id, [HEAD])
         output.resume(Head.decode(head))
 
 
-async def flush(context: QueueContext, outputs: Sequence[Output], tx: Tx = None, *, skip_locked: bool = False) -> None:
+async def flush(context: BoundQueue, outputs: Sequence[Output], tx: Tx = None, *, skip_locked: bool = False) -> None:
     """Store the output of running jobs in one call. A transaction may roll back, so its rows stay unsaved."""
-    scope = context.session.scope(tx, runtime.IS_ASYNC)
+    scope = context.session.write_target(tx, runtime.IS_ASYNC)
     for output in outputs:
         await resume(context, output)
     rows = {output: output.unsaved_rows() for output in outputs}
@@ -40,7 +41,7 @@ async def flush(context: QueueContext, outputs: Sequence[Output], tx: Tx = None,
                 output.record_saved(saved)
 
 
-async def stream(context: QueueContext, job_id: int, after: int) -> AsyncIterator[StreamEntry]:
+async def stream(context: BoundQueue, job_id: int, after: int) -> AsyncIterator[StreamEntry]:
     """Yield a job's entries from the first with an ID above `after`, until the job has finished."""
     session = context.session
     # Poll quickly at first: wake-ups are lost while the listener is still connecting.
@@ -66,7 +67,7 @@ async def stream(context: QueueContext, job_id: int, after: int) -> AsyncIterato
             interval = min(2 * interval, POLL_INTERVAL)
 
 
-async def read_log(context: QueueContext, job_id: int) -> list[str]:
+async def read_log(context: BoundQueue, job_id: int) -> list[str]:
     """Return the log lines of all of a job's runs."""
     context.session.check_open()
     log: list[str] = []
@@ -78,7 +79,7 @@ async def read_log(context: QueueContext, job_id: int) -> list[str]:
     return log
 
 
-async def _read_chunks(context: QueueContext, job_id: int, start: int) -> AsyncIterator[tuple[int, Any, Any]]:
+async def _read_chunks(context: BoundQueue, job_id: int, start: int) -> AsyncIterator[tuple[int, Any, Any]]:
     """Yield the chunks from a number on. Reading them by name keeps the cost independent of the earlier ones."""
     session, size = context.session, _MIN_PAGE_SIZE
     while True:

@@ -10,7 +10,7 @@ from rota.client._async import leases
 from rota.client._async.job import AsyncJob
 from rota.client._async.protocols import AsyncLease, AsyncTransport
 from rota.client._async.queue import AsyncQueue
-from rota.client.session import Tx
+from rota.client.transactions import Tx
 from rota.model.job_spec import JobSpec
 from rota.utils import units, validation
 from rota.utils.exports import public

@@ -9,9 +9,10 @@ from typing import Any, Self, Unpack
 
 from rota.client._sync import runtime
 from rota.client._sync.queue import Queue
-from rota.client.context import QueueContext
+from rota.client.bound_queue import BoundQueue
+from rota.client.open_store import OpenStore
 from rota.client.options import EnqueueOptions
-from rota.client.session import TransactionState
+from rota.client.transactions import TransactionState
 from rota.engines.base.errors import early_commit_error
 from rota.errors import OutcomeUnknown, RotaError, TransactionError
 from rota.utils import validation
@@ -37,6 +38,10 @@ class Transaction(TransactionState):
     _is_async = runtime.IS_ASYNC
     _savepoint_count = 0
 
+    def __init__(self, session: OpenStore) -> None:
+        super().__init__(session.engine)
+        self.session = session
+
     @property
     def connection(self) -> Any:
         """The driver's connection, for your own SQL. `None` on the memory and Redis engines."""
@@ -53,7 +58,7 @@ class Transaction(TransactionState):
         Returns:
             The job ID.
         """
-        return Queue(QueueContext(self.session, queue)).enqueue(payload, **options, tx=self)
+        return Queue(BoundQueue(self.session, queue)).enqueue(payload, **options, tx=self)
 
     def notify(self, channel: str, payload: str | None = None) -> None:
         """Send a notification when the transaction commits.
@@ -110,6 +115,7 @@ class Transaction(TransactionState):
             self._mark_finished()
 
     def __enter__(self) -> Self:
+        self.session.check_writable()
         self._check_can_begin()
         self._mark_begun(runtime.begin(self.session.engine))
         return self

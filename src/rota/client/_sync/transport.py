@@ -11,7 +11,7 @@ from rota.client._sync import leases
 from rota.client._sync.job import Job
 from rota.client._sync.protocols import Lease, Transport
 from rota.client._sync.queue import Queue
-from rota.client.session import Tx
+from rota.client.transactions import Tx
 from rota.model.job_spec import JobSpec
 from rota.utils import units, validation
 from rota.utils.exports import public

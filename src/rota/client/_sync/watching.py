@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from rota.client._sync import paging, runtime
-from rota.client.context import QueueContext
+from rota.client.bound_queue import BoundQueue
 from rota.engines.base.bulk import in_chunks
 from rota.errors import RotaError
 from rota.model.rows import JobRow, RowFilter
@@ -34,7 +34,7 @@ MAX_SLEEP = 60.0
 class _Watch:
     """One waiting call."""
 
-    context: QueueContext
+    context: BoundQueue
     waiter: runtime.Waiter
     interval: float
     seen: JobRow | None = None
@@ -83,7 +83,7 @@ class _Polls:
 _polls = ProcessLocal(_Polls)
 
 
-def wait_for_change(context: QueueContext, previous: JobRecord, deadline: float) -> JobRecord | None:
+def wait_for_change(context: BoundQueue, previous: JobRecord, deadline: float) -> JobRecord | None:
     """Return the job once anything but its lease deadline has changed, or when the monotonic `deadline` passes."""
     session, watch = context.session, _Watch(context, runtime.Waiter(previous.id), MIN_INTERVAL)
     with session.notifier.waiting(watch.waiter), _polls.get().join(watch) as poll:

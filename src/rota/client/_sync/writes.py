@@ -13,15 +13,15 @@ from typing import TypeVar
 from rota.client import claims
 from rota.client._sync import cancellation, leases, runtime, workflows
 from rota.client._sync.enqueue import store_batch, store_jobs
-from rota.client.context import QueueContext
-from rota.client.session import Tx
+from rota.client.bound_queue import BoundQueue
+from rota.client.transactions import Tx
 from rota.errors import OutcomeUnknown, advise_unique_key
 from rota.model.rows import NewBatch, NewJob, Settlement
 
 B = TypeVar("B")
 
 
-def enqueue(context: QueueContext, job: NewJob, tx: Tx) -> int:
+def enqueue(context: BoundQueue, job: NewJob, tx: Tx) -> int:
     try:
         (result,) = store_jobs(context, [job], tx)
     except OutcomeUnknown as error:
@@ -30,23 +30,23 @@ def enqueue(context: QueueContext, job: NewJob, tx: Tx) -> int:
     return result.id
 
 
-def enqueue_many(context: QueueContext, jobs: Sequence[NewJob], tx: Tx) -> list[int]:
+def enqueue_many(context: BoundQueue, jobs: Sequence[NewJob], tx: Tx) -> list[int]:
     return [result.id for result in store_jobs(context, jobs, tx, is_bulk=True)]
 
 
-def start_batch(kind: Callable[..., B], context: QueueContext, jobs: list[NewJob], new: NewBatch, tx: Tx) -> B:
+def start_batch(kind: Callable[..., B], context: BoundQueue, jobs: list[NewJob], new: NewBatch, tx: Tx) -> B:
     """`kind` is the class of the handle, since an async caller's write may be made by the blocking API."""
     batch = store_batch(context, jobs, new, tx)
     return kind(context.session, batch.id, batch.queue, batch.name, context.ambient)
 
 
-def ack_batch(context: QueueContext, jobs: Sequence[claims.ClaimedJob], has_lost_any: bool, tx: Tx) -> int:
+def ack_batch(context: BoundQueue, jobs: Sequence[claims.ClaimedJob], has_lost_any: bool, tx: Tx) -> int:
     if tx is not None and has_lost_any:
         raise claims.lease_lost()
     return leases.settle_many(context, [(job, Settlement(job.claim, "ack")) for job in jobs], tx)
 
 
-def cancel(context: QueueContext, job_id: int, tx: Tx) -> bool:
+def cancel(context: BoundQueue, job_id: int, tx: Tx) -> bool:
     if tx is not None:
         return cancellation.cancel_with_descendants(context, job_id, True, tx)
     scope = context.session.autocommit()

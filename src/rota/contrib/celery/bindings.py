@@ -10,7 +10,7 @@ from typing import NamedTuple
 from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 
 from rota.client._sync.queue import Queue
-from rota.client.context import QueueContext
+from rota.client.bound_queue import BoundQueue
 from rota.client.stores import Store
 from rota.contrib.celery.enqueue import enqueue
 from rota.model.job_spec import JobSpec
@@ -50,7 +50,7 @@ class StoredBindings:
     def __init__(self, store: Store) -> None:
         # A worker stores its bindings as it starts. `for_worker` lets it do so in a store that is too full for other
         # enqueues, which it could otherwise never drain.
-        self._queue = Queue(QueueContext(store.session, BINDINGS_QUEUE, for_worker=True))
+        self._queue = Queue(BoundQueue(store.session, BINDINGS_QUEUE, for_worker=True))
 
     def __contains__(self, binding: QueueBinding) -> bool:
         return self._queue.find_key(_digest(binding)) is not None

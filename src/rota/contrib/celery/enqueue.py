@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from rota.client._sync.enqueue import store_jobs
 from rota.client._sync.queue import Queue
-from rota.client.session import Tx
+from rota.client.transactions import Tx
 from rota.model.job_spec import JobSpec
 
 

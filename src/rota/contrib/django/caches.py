@@ -11,7 +11,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
-from rota.client.session import store_id
+from rota.client.urls import store_id
 from rota.contrib.django.config import Config
 from rota.errors import RotaError
 

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from sqlalchemy.orm import Session
 
-from rota.client.session import running_job
+from rota.client.running_job import running_job
 from rota.contrib.sqlalchemy.activity import Snapshot, pending_changes
 from rota.tasks.participants import Participant, Step, current_step
 from rota.tasks.workflows.definitions import UsageError

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from sqlalchemy import event
 from sqlalchemy.orm import Session
 
-from rota.client.session import Tx, running_job
+from rota.client.running_job import running_job
+from rota.client.transactions import Tx
 from rota.contrib.sqlalchemy import activity
 from rota.contrib.sqlalchemy.guards import SessionParticipant, to_sync
 from rota.contrib.sqlalchemy.isolation import Isolation
@@ -18,6 +19,9 @@ from rota.errors import LeaseLost, TransactionError
 from rota.tasks.participants import Step, current_step
 from rota.tasks.workflows.definitions import UsageError
 from rota.tasks.workflows.run import job_of_hook
+
+if TYPE_CHECKING:
+    from rota.worker.jobs import TrackedJob
 
 _MOVE_WRITES = "move those writes into a step, or after the last step or wait"
 
@@ -74,7 +78,7 @@ class JobSession(SessionParticipant):
     def __init__(self, database: Database) -> None:
         super().__init__(database.open_session())
         self._database = database
-        self._job = running_job.get()
+        self._job = cast("TrackedJob", running_job.get())
         self._is_hook = job_of_hook.get() is self._job
         self._use = _Use(self._value)
         self._isolation: Isolation | None = None

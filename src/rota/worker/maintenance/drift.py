@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from rota.client.context import QueueContext
-from rota.client.session import Session
+from rota.client.bound_queue import BoundQueue
+from rota.client.open_store import OpenStore
 from rota.model import rates, rules, schedules
 from rota.model.job_spec import JobSpec
 from rota.model.rows import QueueOptions, ScheduleRow
@@ -25,7 +25,7 @@ ROLLOUT_TIME = 600 * SECOND
 class DriftDetector:
     """Logs each difference once, and changes nothing."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: OpenStore) -> None:
         self._session = session
         self._logged: dict[tuple[str, str], Any] = {}
 
@@ -77,7 +77,7 @@ class ScheduleDriftDetector:
     while, as long as a worker that started after this one is alive, and may have stored it.
     """
 
-    def __init__(self, session: Session, worker_id: str) -> None:
+    def __init__(self, session: OpenStore, worker_id: str) -> None:
         self._session = session
         self._worker_id = worker_id
         self._declared: dict[str, tuple[str, schedules.ScheduleSpec]] = {}
@@ -87,7 +87,7 @@ class ScheduleDriftDetector:
 
     def declare(self, definition: ScheduleDefinition, item: JobSpec) -> None:
         """Remember a schedule that this worker has stored. `item` is its job, as the `on_enqueue` hooks left it."""
-        queue = QueueContext(self._session, item.queue or "default")
+        queue = BoundQueue(self._session, item.queue or "default")
         spec = schedules.make_spec(definition.when, queue.new_job(item, is_deferred=True), **definition.options)
         self._declared[definition.name] = queue.name, spec
 

@@ -15,7 +15,7 @@ from socketserver import ThreadingTCPServer
 from typing import Any, NamedTuple
 
 from rota.records import QueueStats, WorkerHealth
-from rota.tasks.binding import Binding
+from rota.tasks.lazy_store import LazyStore
 from rota.utils.clock import monotonic
 from rota.utils.threads import call_in_daemon_thread
 from rota.worker.observability.metrics import TaskKey, TaskMetrics
@@ -108,7 +108,7 @@ class HealthServer:
 class StatsCache:
     """Reads queue statistics at most once a second, in a thread so that a hung store cannot block a probe."""
 
-    def __init__(self, binding: Binding, queues: list[str]) -> None:
+    def __init__(self, binding: LazyStore, queues: list[str]) -> None:
         self._binding = binding
         self._queues = queues
         self._lock = threading.Lock()

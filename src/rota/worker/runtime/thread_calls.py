@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from contextvars import ContextVar
 from typing import Any
 
-from rota.client.session import running_job
+from rota.client.running_job import running_job
 
 batch_call: ContextVar[object] = ContextVar("rota_batch_call", default=None)
 """Identifies the current micro-batch call, which has no job."""

@@ -14,8 +14,8 @@ from rota.client import group_commit
 from rota.client._sync import runtime
 from rota.client._sync.enqueue import store_batch
 from rota.client._sync.transaction import Transaction
-from rota.client.context import QueueContext
-from rota.client.session import Tx
+from rota.client.bound_queue import BoundQueue
+from rota.client.transactions import Tx
 from rota.engines.protocol import QueueEngine
 from rota.errors import EngineBusy
 from rota.model.checkpoints import ChildBatch, Children
@@ -26,7 +26,7 @@ from rota.tasks.workflows.run import Run
 
 _LONGEST_ID = 2**63 - 1
 
-Planned = list[tuple[QueueContext, list[NewJob]]]
+Planned = list[tuple[BoundQueue, list[NewJob]]]
 """The jobs of each batch, with their queue."""
 
 
@@ -34,7 +34,7 @@ class _Gather(NamedTuple):
     run: Run
     key: str
     children: Children
-    batches: list[tuple[QueueContext, list[NewJob], NewBatch]]
+    batches: list[tuple[BoundQueue, list[NewJob], NewBatch]]
     is_shielded: bool
     context: Context
     """The workflow's own, so that its children join its trace whichever thread enqueues them."""
@@ -46,7 +46,7 @@ def start(run: Run, name: str, children: Children, planned: Planned) -> None:
     sizes = [ChildBatch(queue.name, _LONGEST_ID, len(jobs)) for queue, jobs in planned]
     run.progress.check_size(key, json.dumps(children._replace(batches=sizes)))
     storage.flush_output(run.job)
-    parent_queue = QueueContext(context.session, context.name)
+    parent_queue = BoundQueue(context.session, context.name)
     batches = [
         (queue, jobs, parent_queue.new_batch(child_jobs.wake_job(run.job.claim.id, name, index), "settled", name))
         for index, (queue, jobs) in enumerate(planned)
@@ -69,7 +69,7 @@ def _store(queue: QueueEngine, gathers: list[_Gather]) -> list[str | Literal[Fal
     try:
         with Transaction(session) as tx:
             saves = [gather.context.run(_store_batches, gather, tx) for gather in gathers]
-            scope = session.scope(tx, runtime.IS_ASYNC)
+            scope = session.write_target(tx, runtime.IS_ASYNC)
             # This locks the jobs, so a cancellation is either reported here or will find the children.
             results = runtime.call(scope.runner, scope.bind(queue).save_checkpoints, saves)
             accepted = [

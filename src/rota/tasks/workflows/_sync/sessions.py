@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 from typing import Any, TypeVar
 
 from rota.client._sync import runtime
-from rota.client.session import Tx
+from rota.client.transactions import Tx
 from rota.errors import LeaseLost
 from rota.tasks import participants
 from rota.tasks.participants import Participant, Step, current_step

@@ -21,7 +21,7 @@ from rota.cli.apps import (
     worker_exit_code,
 )
 from rota.cli.logs import configure_logging
-from rota.client.session import StoreUrl
+from rota.client.urls import StoreUrl
 from rota.contrib.django.application import get_app
 from rota.contrib.django.config import rota_aliases
 from rota.contrib.django.framework import task_backends

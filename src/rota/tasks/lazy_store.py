@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from rota.client.session import StoreUrl, store_id
+from rota.client.urls import StoreUrl, store_id
 from rota.errors import EngineUnavailable
 from rota.serialization.budget import Budget
 from rota.serialization.codecs import MAX_PAYLOAD_BYTES, Codec, budget_for
@@ -33,7 +33,7 @@ PAYLOAD_OPTIONS = ("codec", "max_payload_bytes")
 _NAMESPACE_OPTIONS = ("schema", "prefix", "global_keyprefix")
 
 
-class PortableBinding(NamedTuple):
+class PortableStore(NamedTuple):
     """What a child process needs in order to open its parent's store."""
 
     arguments: dict[str, bytes | None]
@@ -48,7 +48,7 @@ class StandIn:
     store_id: str | None = None
 
 
-class Binding:
+class LazyStore:
     """The arguments of `rota.open`, or a store that is already open. Thread-safe.
 
     Attributes:
@@ -89,7 +89,7 @@ class Binding:
             return self.opened
 
     def _replacement_check(self, opened_id: str) -> Callable[[], bool]:
-        """Return the `Session.is_replaced` of the store that has just been opened."""
+        """Return the `OpenStore.is_replaced` of the store that has just been opened."""
         stand_in = self.stand_in  # A reference to `self` would form a cycle, and keep a dropped store's connections.
         return lambda: stand_in.store_id not in (None, opened_id)
 
@@ -129,10 +129,10 @@ class Binding:
     def _configured_options(self) -> dict[str, Any]:
         return self._options
 
-    def moved_to(self, target: Any, **options: Any) -> Binding:
+    def moved_to(self, target: Any, **options: Any) -> LazyStore:
         """Return the same app's binding for another store. It inherits the `PAYLOAD_OPTIONS`, unless it is open."""
         kept = {name: value for name, value in self._configured_options().items() if name in PAYLOAD_OPTIONS}
-        successor = Binding(target, **options if _is_store(target) else kept | options)
+        successor = LazyStore(target, **options if _is_store(target) else kept | options)
         successor.stand_in = self.stand_in
         successor._earlier_transports = self.transports
         if successor.opened is not None and successor.opened.session.codec is None:
@@ -140,7 +140,7 @@ class Binding:
             successor._options = successor._options | {"codec": kept.get("codec")}
         return successor
 
-    def check_dropped_options(self, successor: Binding) -> None:
+    def check_dropped_options(self, successor: LazyStore) -> None:
         """Refuse a store that would keep payloads in clear, or that may be another environment's."""
         own, (target, options) = self._configured_options(), successor.address
         if successor.opened is not None:
@@ -170,7 +170,7 @@ class Binding:
         """Return whether this binding has opened the store with that ID."""
         return self.opened is not None and self.opened.session.engine.store_id == other_id
 
-    def has_same_store(self, other: Binding) -> bool:
+    def has_same_store(self, other: LazyStore) -> bool:
         """Return whether both bindings lead to the same jobs."""
         if self.opened is not None and other.opened is not None:
             return self.opened.session.engine.store_id == other.opened.session.engine.store_id
@@ -179,15 +179,15 @@ class Binding:
         is_same_namespace = all(options.get(name) == other_options.get(name) for name in ("schema", "prefix"))
         return target == other_target and is_same_namespace and not is_private
 
-    def portable(self) -> PortableBinding:
+    def portable(self) -> PortableStore:
         """Describe the store for a child process, which passes the description to `in_child`."""
         session = self.store.session
         target, _ = session.portable_address()
         arguments = {name: _try_pickle(value) for name, value in self.address[1].items()}
         arguments["target"] = pickle.dumps(target) if isinstance(target, str) else None
-        return PortableBinding(arguments, session.engine.durable)
+        return PortableStore(arguments, session.engine.durable)
 
-    def in_child(self, parent: PortableBinding) -> Binding:
+    def in_child(self, parent: PortableStore) -> LazyStore:
         """Return the binding for a child process, given that importing the app there has created this one.
 
         The parent may have been rebound since its own import, so its arguments win. Those that could not be pickled are
@@ -200,13 +200,13 @@ class Binding:
             for name, pickled in parent.arguments.items()
         }
         if not parent.is_durable:
-            return _UnreachableBinding("cannot use a store in memory", arguments["codec"])
+            return _UnreachableStore("cannot use a store in memory", arguments["codec"])
         for name, pickled in parent.arguments.items():
             if pickled is None and arguments[name] is None:
                 what = "Redis client" if name == "target" else name
                 reason = f"cannot be sent the store's {what}: pass it to rota.App(...) at the top level of a module"
-                return _UnreachableBinding(reason, arguments["codec"])
-        return Binding(**arguments)
+                return _UnreachableStore(reason, arguments["codec"])
+        return LazyStore(**arguments)
 
     def close(self) -> None:
         """Close the store if this binding opened it. The next use opens it again."""
@@ -225,7 +225,7 @@ class Binding:
         return redact_url(target) if isinstance(target, str) else "a Redis client"
 
 
-class _UnreachableBinding(Binding):
+class _UnreachableStore(LazyStore):
     """Fails on first use, so that tasks that never touch the store can still run in a child process."""
 
     def __init__(self, reason: str, codec: Codec | None) -> None:

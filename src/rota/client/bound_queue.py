@@ -10,7 +10,7 @@ from rota.client import conversions, options
 from rota.client.ambient import Ambient
 from rota.client.consumer_options import ConsumerOptions
 from rota.client.group_commit import GroupCommit
-from rota.client.session import Session, check_codec
+from rota.client.open_store import OpenStore, check_codec
 from rota.engines.protocol import QueueEngine
 from rota.errors import JobDead, PayloadError
 from rota.model import rules
@@ -28,12 +28,12 @@ from rota.utils.units import Duration
 _ON_CONFLICT = get_args(OnConflict)
 
 
-class QueueContext:
+class BoundQueue:
     """What a queue handle shares with the jobs it claims. Nothing here does I/O."""
 
     def __init__(
         self,
-        session: Session,
+        session: OpenStore,
         name: str,
         job_defaults: JobOptions = rules.DEFAULT_JOB_OPTIONS,
         *,
@@ -79,7 +79,7 @@ class QueueContext:
     def _engine_with_transport(self) -> QueueEngine:
         return self.session.engine.queue(self.name, self.session.transports[self.name].options | self.queue_options)
 
-    def is_same_queue(self, other: QueueContext) -> bool:
+    def is_same_queue(self, other: BoundQueue) -> bool:
         """Return whether both handles refer to the same queue of the same store."""
         return self.name == other.name and self.session.engine.store_id == other.session.engine.store_id
 
@@ -147,7 +147,7 @@ class QueueContext:
             raise TypeError(f"then must be a rota.JobSpec or task.item(…), got {excerpt(then)}")
         if then.unique_key is not None:
             raise ValueError(f"then is enqueued exactly once and cannot have a unique_key, got {then.unique_key!r}")
-        target = self if then.queue is None or then.queue == self.name else QueueContext(self.session, then.queue)
+        target = self if then.queue is None or then.queue == self.name else BoundQueue(self.session, then.queue)
         transport = self.session.transports.get(target.name)
         return NewBatch(
             queue=target.name,
