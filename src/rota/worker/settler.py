@@ -39,7 +39,7 @@ class Settler:
             maybe_stored: An earlier call raised `OutcomeUnknown`, so a lease may be missing because it succeeded.
             skip_locked: Do not wait for jobs that a transaction has locked.
         """
-        leased = [
+        leased: Sequence[Execution] = [
             execution
             for execution in executions
             if execution.outcome is None
@@ -50,13 +50,13 @@ class Settler:
             yield from self._consumer.renew(with_progress)
         locked = yield from self._store_logs(leased, skip_locked)
         states: Sequence[Settled] = ()
-        if leased := [execution for execution in leased if execution not in locked]:
+        if leased := _without(leased, locked):
             settlements = [
                 Settlement(each.claim, "ack") if each.decision is ACK else self._settlement(each) for each in leased
             ]
             states = yield self._engine.settle, (settlements, skip_locked)
         locked += self.record(leased, states, maybe_stored=maybe_stored)
-        settled = [execution for execution in executions if execution not in locked]
+        settled = _without(executions, locked)
         for execution in settled:
             if execution.job.settled_as and execution.job.is_settled:
                 execution.outcome = execution.job.settled_as
@@ -75,7 +75,7 @@ class Settler:
                 locked.append(execution)
             elif maybe_stored or execution.job.is_settled is None:
                 execution.outcome = self._find_outcome(execution, maybe_stored)
-        self._notify([execution for execution in executions if execution not in locked])
+        self._notify(_without(executions, locked))
         return locked
 
     def _store_logs(self, executions: Sequence[Execution], skip_locked: bool) -> Calls[list[Execution]]:
@@ -153,6 +153,11 @@ class Settler:
         if may_unblock_jobs(executions):
             addresses.append(queue_address(self._consumer.name))
         self._session.notifier.wake(*addresses)
+
+
+def _without(executions: Sequence[Execution], excluded: Sequence[Execution]) -> Sequence[Execution]:
+    skipped = set(excluded)
+    return [execution for execution in executions if execution not in skipped] if skipped else executions
 
 
 def may_unblock_jobs(executions: Sequence[Execution]) -> bool:
