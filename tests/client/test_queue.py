@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 import pytest
 
 import rota
-from rota.client._sync import paging
-from rota.model.rows import RowFilter
 from rota.testing import ManualClock
 
 
@@ -65,21 +62,6 @@ def test_retrying_failures_are_capped(queue: Any) -> None:
         job.retry("unavailable")
 
     assert [(group.count, group.capped) for group in queue.failures(retrying=True)] == [(1_000, True)]
-
-
-def test_payload_search_is_bounded_and_resumable(queue: Any) -> None:
-    """Contract: Q14."""
-    ids = queue.enqueue_many([*range(2_100), {"to": "Zoë"}, "other", {"cc": "ZOË"}])
-
-    search = partial(paging.page, queue.context, RowFilter(), search="zoë")
-
-    page = search(50)
-    assert page.jobs == []
-    page = search(1, page.next)
-    assert [job.id for job in page.jobs] == [ids[-3]]
-    page = search(1, page.next)
-    assert ([job.id for job in page.jobs], page.next) == ([ids[-1]], None)
-    assert [job.id for job in search(50, newest_first=True).jobs] == [ids[-1], ids[-3]]
 
 
 def test_scheduled_and_retrying_jobs_are_listed_separately(queue: Any) -> None:

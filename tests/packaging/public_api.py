@@ -31,6 +31,7 @@ SHARED_OPTIONS = ("help", "url", "app", "json")
 PUBLIC_CONSTRUCTORS = {
     "App",
     "DeadLetterFilter",
+    "JobFilter",
     "Fail",
     "InMemoryTransport",
     "JobLogHandler",

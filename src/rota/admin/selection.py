@@ -1,4 +1,4 @@
-"""Which jobs an action asks for, and which ones its plan has found."""
+"""The jobs that a plan has found."""
 
 from __future__ import annotations
 
@@ -7,69 +7,13 @@ import json
 import zlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
 from itertools import accumulate, pairwise
 from typing import get_args
 
-from rota.model import rules
-from rota.model.rows import JobRow, RowFilter, State
+from rota.model.rows import State
 from rota.utils import units
-from rota.utils.tracebacks import error_cause
 
 _MAX_DECODED_BYTES = 4_000_000
-
-
-@dataclass(frozen=True)
-class Selection:
-    """The jobs that match every field.
-
-    Attributes:
-        queue: The queue, or `None` for all of them.
-        where: The filter. For retrying jobs, its fields about failures refer to the latest one.
-        ids: Only these jobs. An outcome accounts for each of them.
-        ignore_case: Match `where.error` in any case.
-        as_of: The cut-off in microseconds: only jobs that had died, or else had been enqueued, by then.
-        limit: Only this many jobs of each queue, oldest first.
-    """
-
-    queue: str | None
-    where: RowFilter = field(default_factory=RowFilter)
-    ids: tuple[int, ...] | None = None
-    ignore_case: bool = False
-    as_of: int | None = None
-    limit: int | None = None
-
-    @cached_property
-    def engine_filter(self) -> RowFilter:
-        """The part of the filter that engines apply. `accepts` does the rest."""
-        if self.where.state != "dead":
-            return self.where._replace(cause=None, error=None, since=None, until=None)
-        return self.where._replace(error=None) if self.ignore_case else self.where
-
-    @property
-    def state(self) -> str | None:
-        """The selected state, as an operator names it."""
-        return self.where.waiting or self.where.state
-
-    def in_order(self, ids: list[int]) -> list[int]:
-        """Return some of the selected IDs in the order in which they were given, or else in ascending order."""
-        wanted = set(ids)
-        return [job_id for job_id in dict.fromkeys(self.ids or sorted(ids)) if job_id in wanted]
-
-    def accepts(self, job: JobRow) -> bool:
-        """Return whether a job that passed `engine_filter` is selected."""
-        where = self.where
-        if self.as_of is not None and (died_at(job) or job.enqueued_at) > self.as_of:
-            return False
-        if where == self.engine_filter:
-            return True
-        failed_at, error = (died_at(job), job.last_error or "") if job.state == "dead" else rules.latest_failure(job)
-        cause = job.cause or error_cause(error)
-        if self.ignore_case and where.error is not None:
-            if not any(where.error.casefold() in text.casefold() for text in (error, cause)):
-                return False
-            where = where._replace(error=None)
-        return job.state == "dead" or (job.attempts > 0 and rules.matches_failure(where, failed_at, error, cause))
 
 
 @dataclass
@@ -118,11 +62,6 @@ class Scope:
             )
         except (ValueError, TypeError, KeyError, RecursionError, zlib.error):
             raise ValueError("the confirmed plan cannot be read: go back and start again") from None
-
-
-def died_at(job: JobRow) -> int:
-    """Return when a job was dead-lettered, or 0 if it is not dead."""
-    return job.finished_at or 0 if job.state == "dead" else 0
 
 
 def _gaps(ids: Iterable[int]) -> list[int]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import Any
 
@@ -10,11 +10,10 @@ import click
 
 from rota.admin._sync.actions import Action
 from rota.admin.plans import Advice, Missing, Outcome, Plan, Refused, describe_counts
-from rota.admin.selection import Selection
 from rota.cli import output
 from rota.cli.context import CliContext, current_user
 from rota.cli.errors import NotFound
-from rota.model.rows import RowFilter
+from rota.client.selection import Selection
 from rota.utils.formatting import format_count
 
 _MIN_JOBS_FOR_PROGRESS = 100
@@ -22,9 +21,39 @@ _MIN_JOBS_FOR_PROGRESS = 100
 ignore_case = click.option("-i", "--ignore-case", is_flag=True, help="Match --error in any case.")
 
 
-def select(ctx: CliContext, queue: str | None, ids: Sequence[int], where: RowFilter, **options: Any) -> Selection:
-    """Build a selection, with a warning if its queue is unknown."""
-    return Selection(queue and ctx.queue(queue).name, where, tuple(ids) or None, **options)
+def select(
+    ctx: CliContext, queue: str | None, ids: Sequence[int], filters: Mapping[str, Any], **options: Any
+) -> Selection:
+    """Build a selection from the values of `options.job_filters`, with a warning if its queue is unknown."""
+    return Selection.of(queue and ctx.queue(queue).name, ids=tuple(ids) or None, **{**filters, **options})
+
+
+def is_filtered(ids: Sequence[int], filters: Mapping[str, Any]) -> bool:
+    """Return whether any filter was given, and refuse that together with job IDs."""
+    has_filters = any(value is not None for value in filters.values())
+    if ids and has_filters:
+        raise click.UsageError("expected either job IDs or filters, but not both")
+    return has_filters
+
+
+def check_state(state: str | None, *allowed: str) -> None:
+    """Refuse a `--state` in which a command cannot change jobs."""
+    if state not in (None, *allowed):
+        raise click.BadParameter(f"this command takes {', '.join(allowed)}, but not {state}", param_hint="--state")
+
+
+def execute(ctx: CliContext, action: Action, named: Sequence[int] = (), *, ask: bool, dry_run: bool) -> None:
+    """Run an action and report its outcome, or with `dry_run`, only print its plan."""
+    if not dry_run:
+        report(ctx, run(ctx, action, ask=ask), named)
+        return
+    with _explaining_refusals(ctx):
+        plan = action.plan(ctx.store)
+    lines = [plan.no_effect, *plan.notes] if plan.no_effect else [f"Would {_summary(plan)}.", *_details(plan)]
+    if ctx.json:
+        output.print_json({"summary": plan.summary, "count": plan.count, "ids": plan.scope.ids(), "notes": plan.notes})
+    for line in () if ctx.json else lines:
+        output.echo(line)
 
 
 def run(ctx: CliContext, action: Action, *, ask: bool = False, args: Sequence[str] = ()) -> Outcome:
@@ -32,8 +61,7 @@ def run(ctx: CliContext, action: Action, *, ask: bool = False, args: Sequence[st
     with _explaining_refusals(ctx):
         plan = action.plan(ctx.store)
         if ask and not plan.no_effect:
-            states = plan.breakdown.states
-            ctx.confirm(plan.summary + (f" ({describe_counts(states)})" if len(states) > 1 else ""), _details(plan))
+            ctx.confirm(_summary(plan), _details(plan))
             plan = action.plan(ctx.store, plan.scope)
         with output.progress_bar() if plan.count >= _MIN_JOBS_FOR_PROGRESS else nullcontext() as progress:
             if progress is not None:
@@ -62,6 +90,11 @@ def warn(ctx: CliContext, outcome: Outcome) -> None:
     """Print an outcome's advice."""
     for advice in outcome.advice:
         output.warn(f"{_format_advice(ctx, advice)}.")
+
+
+def _summary(plan: Plan) -> str:
+    states = plan.breakdown.states
+    return plan.summary + (f" ({describe_counts(states)})" if len(states) > 1 else "")
 
 
 def _details(plan: Plan) -> list[str]:

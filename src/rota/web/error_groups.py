@@ -6,9 +6,10 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from rota import AsyncStore, DeadLetterFilter
-from rota.admin._async.failures import search_failures
+from rota.client._async.failures import search_failures
 from rota.client.conversions import QueueError
-from rota.client.options import ALL, dead_filter
+from rota.client.options import ALL
+from rota.client.selection import Selection
 from rota.records import ErrorGroup
 
 _MAX_GROUPS_PER_QUEUE = 100
@@ -38,7 +39,9 @@ async def load_errors(
         if where is None or where.error is ALL:
             failures = await store.queue(queue).failures(where, retrying=retrying, limit=_MAX_GROUPS_PER_QUEUE)
         else:
-            failures = await search_failures(store.queue(queue).context, dead_filter(where), retrying=retrying)
+            context = store.queue(queue).context
+            selection = Selection.from_filter(context, where, ignore_case=True)
+            failures = await search_failures(context, selection, retrying=retrying)
         groups += [(queue, group) for group in failures]
         capped |= len(failures) == _MAX_GROUPS_PER_QUEUE or any(group.capped for group in failures)
     groups.sort(key=lambda pair: -pair[1].count)

@@ -8,8 +8,9 @@ from rota.admin._async import selecting
 from rota.admin._async.actions import Action
 from rota.admin._async.jobs import Purge
 from rota.admin.plans import Missing, Outcome, Plan
-from rota.admin.selection import Scope, Selection
+from rota.admin.selection import Scope
 from rota.client._async.batch import AsyncBatch
+from rota.client.selection import Selection
 from rota.client.stores import AsyncStore
 from rota.model.rows import RowFilter
 from rota.utils.commands import Command

@@ -9,8 +9,9 @@ from rota.admin._sync import selecting
 from rota.admin._sync.actions import Action
 from rota.admin._sync.jobs import Purge
 from rota.admin.plans import Missing, Outcome, Plan
-from rota.admin.selection import Scope, Selection
+from rota.admin.selection import Scope
 from rota.client._sync.batch import Batch
+from rota.client.selection import Selection
 from rota.client.stores import Store
 from rota.model.rows import RowFilter
 from rota.utils.commands import Command

@@ -12,10 +12,11 @@ from typing import Any, ClassVar
 from rota.admin._sync import selecting
 from rota.admin._sync.actions import Action
 from rota.admin.plans import Advice, Outcome, Plan, describe_counts, describe_jobs, describe_reasons
-from rota.admin.selection import Scope, Selection, died_at
+from rota.admin.selection import Scope
 from rota.admin.status import state_label
-from rota.client._sync import workflows
+from rota.client._sync import paging, workflows
 from rota.client.bound_queue import BoundQueue
+from rota.client.selection import Selection, died_at
 from rota.client.stores import Store
 from rota.model.rows import JobRow, State
 from rota.utils.formatting import format_count, pluralize
@@ -93,7 +94,8 @@ class JobAction(Action):
             states = {id: state for (other, state), part in scope.jobs.items() if other == name for id in part}
             if confirmed is not None and ids is None:
                 ids = sorted(states)
-            for jobs in selecting.select(queue, self.selection, ids):
+            # A limit means the oldest jobs. Without one, new jobs could keep a scan in that order going.
+            for jobs in paging.select(queue, self.selection, ids, newest_first=self.selection.limit is None):
                 changed = [
                     job.id for job in jobs if confirmed and self._has_changed(job, states.get(job.id), confirmed)
                 ]

@@ -4,19 +4,17 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Literal
 
-from rota.admin.selection import Selection
 from rota.client._sync import cancellation, paging, runtime, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.client.open_store import OpenStore
+from rota.client.selection import Selection
 from rota.client.stores import Store
 from rota.engines.base.bulk import in_chunks
-from rota.model import rules
 from rota.model.checkpoints import ChildBatch, Children
 from rota.model.rows import JobRow, RowFilter
-from rota.utils import units
 
 _SAMPLE_SIZE = 200
 _MAX_SAMPLES = 50
@@ -45,35 +43,15 @@ def locate(store: Store, selection: Selection) -> dict[str, list[int] | None]:
     return dict(by_queue)
 
 
-def select(queue: BoundQueue, selection: Selection, ids: list[int] | None) -> Iterator[list[JobRow]]:
-    """Yield a queue's selected jobs in chunks, without their payloads and results."""
-    where, remaining = selection.engine_filter, selection.limit or units.MAX_INT32
-    # Newest first, so that jobs which arrive in the meantime cannot keep the scan going. A limit ends it anyway.
-    newest_first, chunk = selection.limit is None, []
-    for part in [None] if ids is None else in_chunks(ids):
-        for job in paging.scan(queue, where._replace(ids=part), units.MAX_INT32, newest_first=newest_first):
-            if not selection.accepts(job):
-                continue
-            chunk.append(job._replace(payload="", result=None))
-            remaining -= 1
-            if len(chunk) == rules.CHUNK_SIZE or not remaining:
-                yield chunk
-                chunk = []
-            if not remaining:
-                return
-    if chunk:
-        yield chunk
-
-
 def page(queue: BoundQueue, selection: Selection, limit: int, after: int | None, newest_first: bool) -> paging.Page:
     """Return up to `limit` selected jobs for a list, at a cost that does not grow with the queue."""
     where = selection.engine_filter
-    if where == selection.where:
+    if selection.is_exact:
         return paging.page(queue, where, limit, after, newest_first)
     found: list[JobRow] = []
     for _ in range(_MAX_SAMPLES):
         jobs, after = paging.sample(queue, where, _SAMPLE_SIZE, after, newest_first)
-        found += filter(selection.accepts, jobs)
+        found += (job for job in jobs if selection.accepts(queue, job))
         if len(jobs) < _SAMPLE_SIZE or after is None or len(found) > limit:
             break
     return paging.Page([queue.record(job) for job in found[:limit]], found[limit - 1].id if found[limit:] else after)

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from rota.client._async import runtime
 from rota.client.bound_queue import BoundQueue
+from rota.client.selection import Selection
+from rota.engines.base.bulk import in_chunks
 from rota.model import rules
 from rota.model.rows import JobRow, RowFilter
 from rota.records import JobRecord
+from rota.utils import units
 
 FIRST_PAGE_SIZE = 10
 _MAX_PAGE_CHARACTERS = 4_000_000
 _SAMPLE_PAGE_SIZE = 100
 _MAX_SAMPLE_CHARACTERS = 16_000_000
-_MAX_SEARCHED_JOBS = 2_000
 
 
 class Page(NamedTuple):
@@ -43,29 +45,57 @@ async def scan(
         limit, size = limit - len(rows), page_size(rows, rules.CHUNK_SIZE) if rows else size
 
 
-async def page(
+async def select(
     context: BoundQueue,
-    where: RowFilter,
-    limit: int,
+    selection: Selection,
+    ids: Sequence[int] | None = None,
+    *,
     after: int | None = None,
     newest_first: bool = False,
-    *,
-    search: str | None = None,
-) -> Page:
-    """Return up to `limit` (at least 1) matching jobs, at a cost that does not grow with the queue.
+) -> AsyncIterator[list[JobRow]]:
+    """Yield a queue's selected jobs in ID order, in chunks of at most `rules.CHUNK_SIZE`.
 
-    This examines about 20,000 jobs at most, or 2,000 to `search` their encoded payloads for a text in any case.
+    Each chunk comes from one bounded read, so workers never wait for long, and only its payloads are in memory.
+
+    Args:
+        context: The queue, whose codec decodes arguments. It takes the place of `selection.queue`.
+        selection: The jobs to look for.
+        ids: Look only at these jobs, which are distinct and ascending. They take the place of `selection.ids`.
+        after: Start after this ID.
+        newest_first: Go by descending ID, so that jobs which arrive in the meantime cannot keep the scan going.
     """
+    remaining, size = units.MAX_INT32 if selection.limit is None else selection.limit, FIRST_PAGE_SIZE
+    parts: list[list[int] | None] = [None] if ids is None else [*in_chunks(list(ids))]
+    for part in reversed(parts) if newest_first else parts:
+        where, cursor = selection.engine_filter._replace(ids=part), after
+        while remaining:
+            context.session.check_open()
+            arguments = where, min(size, remaining) if selection.is_exact else size, cursor, newest_first
+            rows, cursor = await runtime.call(context.session.engine, context.engine.list_jobs, *arguments)
+            size = page_size(rows, rules.CHUNK_SIZE) if rows else size
+            if chunk := list(islice((row for row in rows if selection.accepts(context, row)), remaining)):
+                remaining -= len(chunk)
+                yield chunk
+            if cursor is None or (part and cursor == part[0 if newest_first else -1]):
+                break
+
+
+async def records(
+    context: BoundQueue, selection: Selection, after: int | None = None, newest_first: bool = False
+) -> list[JobRecord]:
+    """Return the selected jobs, however far the search has to go."""
+    chunks = select(context, selection, after=after, newest_first=newest_first)
+    return [context.record(row) async for chunk in chunks for row in chunk]
+
+
+async def page(
+    context: BoundQueue, where: RowFilter, limit: int, after: int | None = None, newest_first: bool = False
+) -> Page:
+    """Return up to `limit` (at least 1) matching jobs, after examining about `rules.SEARCH_LIMIT` at most."""
     context.session.check_open()
-    if search:
-        rows, cursor = await sample(context, where, _MAX_SEARCHED_JOBS, after, newest_first)
-        # Celery's messages are stored with JSON's escapes for all non-ASCII characters.
-        spellings = {search.casefold(), json.dumps(search)[1:-1].casefold()}
-        rows = [row for row in rows if any(text in str(row.payload).casefold() for text in spellings)]
-    else:
-        # The extra row shows whether there is another page.
-        arguments = where, limit + 1, after, newest_first
-        rows, cursor = await runtime.call(context.session.engine, context.engine.list_jobs, *arguments)
+    # The extra row shows whether there is another page.
+    arguments = where, limit + 1, after, newest_first
+    rows, cursor = await runtime.call(context.session.engine, context.engine.list_jobs, *arguments)
     return Page([context.record(row) for row in rows[:limit]], rows[limit - 1].id if len(rows) > limit else cursor)
 
 

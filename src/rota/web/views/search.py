@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from starlette.responses import RedirectResponse, Response
 
-from rota.admin.selection import Selection
+from rota.client.selection import Selection
 from rota.records import SearchResult
 from rota.web.context import Context, Page
 from rota.web.payloads import Redactor

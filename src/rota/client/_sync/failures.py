@@ -1,28 +1,29 @@
-"""Searching for errors in any case, which engines cannot do."""
+# Generated from _async/failures.py by tools/generate.py. Do not edit.
+"""Grouping failed jobs by their error, for selections that engines cannot apply."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from rota.admin._async import selecting
-from rota.admin.selection import Selection, died_at
 from rota.client import conversions
+from rota.client._sync import paging
 from rota.client.bound_queue import BoundQueue
+from rota.client.selection import Selection, died_at
 from rota.model import rules
-from rota.model.rows import ErrorGroupRow, RowFilter
+from rota.model.rows import ErrorGroupRow
 from rota.records import ErrorGroup
 from rota.utils.tracebacks import error_cause
 
 
-async def search_failures(queue: BoundQueue, where: RowFilter, *, retrying: bool) -> list[ErrorGroup]:
+def search_failures(queue: BoundQueue, selection: Selection, *, retrying: bool) -> list[ErrorGroup]:
     """Like `Queue.failures`, but read the jobs themselves, until `rules.COUNT_LIMIT` of them have matched."""
-    selection = Selection(queue.name, where, ignore_case=True)
+    where = selection.where
     filters = [where._replace(state="pending", waiting="retrying"), where._replace(state="processing")]
     times: dict[str, list[int]] = {}
     latest: dict[str, tuple[int, int, str]] = {}
     is_capped = False
     for part in filters if retrying else [where]:
-        async for jobs in selecting.select(queue, replace(selection, where=part), None):
+        for jobs in paging.select(queue, replace(selection, where=part, by_failure=True), newest_first=True):
             for job in jobs:
                 if job.state == "processing" and job.attempts < 2:  # Its first attempt has not failed yet.
                     continue

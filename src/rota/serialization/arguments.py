@@ -1,0 +1,85 @@
+"""Reading a stored job's arguments by name, without its task's code."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from rota.errors import PayloadError
+from rota.serialization.codecs import JSON, Codec, Unencoded, decode
+from rota.serialization.envelopes import is_celery_message
+from rota.serialization.tags import RESERVED_KEYS
+
+_MISSING = object()
+
+
+class TypedIn(NamedTuple):
+    """A value from a command line or a form, where `7` may mean a number or a string."""
+
+    text: str
+    value: Any
+    """The text parsed as JSON, or the text itself if it is not JSON."""
+
+
+def parse_assignment(text: str) -> tuple[str, TypedIn]:
+    """Parse `NAME=VALUE`. The error does not quote the text, which may be a secret."""
+    name, separator, value = text.partition("=")
+    if not name or not separator:
+        raise ValueError("expected NAME=VALUE, such as order=7")
+    try:
+        parsed = json.loads(value)
+        JSON.encode(parsed)  # Python's parser also accepts NaN and 1e999.
+    except (ValueError, RecursionError, PayloadError):
+        parsed = value
+    return name, TypedIn(value, parsed)
+
+
+def decode_arguments(codec: Codec, stored: str | Unencoded) -> Any:
+    """Decode a payload whose arguments are to be searched or changed.
+
+    Raises:
+        PayloadError: If the codec cannot decode it, or if it is a Celery message, whose body may be a pickle.
+    """
+    if is_celery_message(stored):
+        raise PayloadError("it is a Celery message, whose arguments Rota does not decode")
+    return decode(codec, stored)
+
+
+def has_argument(payload: Any, name: str, wanted: Any) -> bool:
+    """Return whether a decoded payload has an argument with this value. `order.id` names a member of `order`."""
+    found = _member(payload, name)
+    if found is _MISSING and "." in name:
+        found = payload
+        for part in name.split("."):
+            found = _member(found, part)
+    if found is _MISSING:
+        return False
+    if type(wanted) is TypedIn:
+        return _equals(found, wanted.value) or _equals(found, wanted.text)
+    return _equals(found, wanted)
+
+
+def _member(value: Any, name: str) -> Any:
+    if isinstance(value, dict | Mapping):
+        return value.get(name, _MISSING)
+    if isinstance(value, list | tuple):
+        return value[int(name)] if name in map(str, range(len(value))) else _MISSING
+    # A `TypedCodec` decodes to a dataclass or a model.
+    has_fields = hasattr(value, "__dataclass_fields__") or hasattr(value, "__pydantic_fields__")
+    return getattr(value, name, _MISSING) if has_fields and not name.startswith("_") else _MISSING
+
+
+def _equals(found: Any, wanted: Any) -> bool:
+    """Compare a stored value with JSON data. Unlike in Python, `True` is not 1."""
+    if isinstance(found, str | int | float | None):
+        return found == wanted and isinstance(found, bool) == isinstance(wanted, bool)
+    if isinstance(found, list | tuple):
+        return isinstance(wanted, list) and len(found) == len(wanted) and all(map(_equals, found, wanted))
+    if not isinstance(found, dict):
+        return isinstance(wanted, str) and str(found) == wanted
+    # A UUID or a date has a tag only if its parameter has no annotation, which should not matter to a search.
+    if len(found) == 1 and found.keys() <= RESERVED_KEYS and found != wanted:
+        return _equals(next(iter(found.values())), wanted)
+    has_same_names = isinstance(wanted, dict) and found.keys() == wanted.keys()
+    return has_same_names and all(_equals(value, wanted[name]) for name, value in found.items())
