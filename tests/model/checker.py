@@ -51,8 +51,9 @@ class Checker:
         self.clock = clock
         self.engine = engine
         self.model = model(options, clock)
-        self.expected = Adapter(clock, self.model)
-        self.actual = Adapter(clock, engine.queue(name, options), engine.queue(name, {}))
+        self.expected = Adapter(clock, self.model, elsewhere=Model(options, clock))
+        handles = engine.queue(name, options), engine.queue(name, {})
+        self.actual = Adapter(clock, *handles, elsewhere=engine.queue(f"{name} elsewhere", options))
 
     def __getattr__(self, call: str) -> Callable[..., Any]:
         return lambda *arguments, **options: self.play(Step(call, arguments, options))

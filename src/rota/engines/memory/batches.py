@@ -47,6 +47,17 @@ def start_batch(writes: WriteSet, queue: QueueState, jobs: Sequence[NewJob], bat
     return stored.id
 
 
+def reopen(store: StoreState, queue: QueueState, batch_id: int, total: int, batch: NewBatch) -> None:
+    """Give a batch a new callback."""
+    enqueued_at = store.now
+    if old := store.batches.get(batch_id):
+        store.batch_retention.discard(old)
+        enqueued_at = old.enqueued_at
+    stored = Batch(batch_id, batch.name, queue.name, batch.when, enqueued_at, total, batch.queue, batch.callback)
+    store.batches[batch_id] = stored
+    _check_completion(store, stored)
+
+
 def insert(store: StoreState, batch: Batch) -> None:
     """Store a batch whose members are already stored."""
     store.batches[batch.id] = batch

@@ -26,19 +26,29 @@ def start_batch(db: Database, queue: StoredQueue, jobs: Sequence[NewJob], batch:
     queue = QueueHandle(queue.name).open(db)  # The callback's options may have changed this queue too.
     batch_id = db.allocate_ids()
     enqueue(db, queue, jobs, batch_id)
+    _open(db, queue, batch_id, len(jobs), batch, db.now)
+    return batch_id
+
+
+def reopen(db: Database, queue: StoredQueue, batch_id: int, total: int, batch: NewBatch) -> None:
+    """Give a batch a new callback."""
+    enqueued_at = db.scalar("DELETE FROM rota_batches WHERE id = :id RETURNING enqueued_at", id=batch_id)
+    _open(db, queue, batch_id, total, batch, db.now if enqueued_at is None else enqueued_at)
+
+
+def _open(db: Database, queue: StoredQueue, batch_id: int, total: int, batch: NewBatch, enqueued_at: int) -> None:
     db.insert(
         "rota_batches",
         id=batch_id,
         name=batch.name,
         queue=queue.name,
         waits_for=batch.when,
-        enqueued_at=db.now,
-        total=len(jobs),
+        enqueued_at=enqueued_at,
+        total=total,
         callback_queue=batch.queue,
         callback=deferred.encode(batch.callback),
     )
     enqueue_callback_if_due(db, batch_id)
-    return batch_id
 
 
 def enqueue_callback_if_due(db: Database, batch_id: int, *, may_signal: bool = True) -> None:

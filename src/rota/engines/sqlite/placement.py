@@ -36,6 +36,12 @@ def place(
 
 def requeue(db: Database, queue: StoredQueue, job: LiveJob, run_at: int) -> int:
     """Put a job back in the queue with a ready time. Returns the number of expired jobs that its group skipped."""
+    reposition(db, queue, job, run_at)
+    return 0 if job.group_id is None else groups.update_head(db, queue, job.group_id)
+
+
+def reposition(db: Database, queue: StoredQueue, job: LiveJob, run_at: int) -> None:
+    """Like `requeue`, but leave it to the caller to update the group's head."""
     placement = place(queue, db.now, job.priority, run_at, job.expires_at, has_group=job.group_id is not None)
     if queue.options.ordered and db.first(
         f"SELECT 1 FROM rota_checkpoints WHERE job_id = :id AND {IS_HOLD}", id=job.id
@@ -49,7 +55,6 @@ def requeue(db: Database, queue: StoredQueue, job: LiveJob, run_at: int) -> int:
         run_at=run_at,
         **placement._asdict(),
     )
-    return 0 if job.group_id is None else groups.update_head(db, queue, job.group_id)
 
 
 def release_group(db: Database, job_id: int) -> None:

@@ -27,6 +27,7 @@ DENY_OOM = frozenset({"enqueue", "start_batch", "replace_schedule", "fire_schedu
 CONFIRMED = frozenset(
     {"enqueue", "start_batch", "signal", "replace_signal", "commit", "confirm"}
     | {"set_options", "define_limit", "replace_schedule", "pause", "resume", "run_now", "redrive"}
+    | {"update", "repair"}
     | {"cancel", "request_cancel", "cancel_children", "cancel_batch", "purge"}
     | {"load", "advance_sequence", "clear_queue", "clear_store"}
 )

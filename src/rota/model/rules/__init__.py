@@ -11,3 +11,4 @@ from rota.model.rules.limits import *
 from rota.model.rules.options import *
 from rota.model.rules.statistics import *
 from rota.model.rules.unique_keys import *
+from rota.model.rules.updates import *

@@ -185,10 +185,7 @@ end
 -- Redriving
 
 local function assign_new_id(queue, job)
-    local payload, details = db.call('HGET', queue.keys.payloads, job.ref), {}
-    for _, name in ipairs({'error', 'cause', 'failures'}) do
-        details[name] = jobs.get_detail(queue, job, name) or nil
-    end
+    local payload, details = db.call('HGET', queue.keys.payloads, job.ref), jobs.get_details(queue, job)
     jobs.erase(queue, job)
     job.id = queues.allocate_ids(queue, 1)
     job.ref, job.has_checkpoints = util.to_ref(job.id), false

@@ -80,8 +80,8 @@ local function update(batch, is_new)
     db.set_table(db.store_key('batches'), util.to_ref(batch.id), batch)
 end
 
--- Stores a batch whose members are already stored. "callback" is a spec from the request.
-function batches.insert(batch, callback)
+-- "callback" is a spec from the request.
+local function register(batch, callback)
     db.write('ZADD', db.store_key('batch_ids'), batch.id, util.to_ref(batch.id))
     if batch.finished_at then
         finish(batch, batch.finished_at)
@@ -89,6 +89,11 @@ function batches.insert(batch, callback)
         callback.payload = util.attachment(callback.payload)
         db.set_table(db.store_key('batch_callbacks'), util.to_ref(batch.id), callback)
     end
+end
+
+-- Stores a batch whose members are already stored.
+function batches.insert(batch, callback)
+    register(batch, callback)
     update(batch, true)
 end
 
@@ -158,6 +163,18 @@ function api.start_batch(queue, request)
     enqueue.apply(queue, request.specs)
     batches.start(request.batch, request.callback, id)
     return {'ok', id}
+end
+
+-- Gives a batch a new callback. Its members are counted again, because the batch may have been deleted.
+-- Request: batch, callback
+function api.reopen_batch(queue, request)
+    local batch, old = request.batch, batches.get(request.batch.id)
+    local members = batches.load_members(queue, batch)
+    batch.enqueued_at = old and old.enqueued_at or now
+    batch.open, batch.dead = #util.filter(members, jobs.is_live), #util.filter(members, jobs.is_dead)
+    db.write('ZREM', db.store_key('finished_batches'), util.to_ref(batch.id))
+    register(batch, request.callback)
+    update(batch)
 end
 
 -- Deletes the members of these batches that are done and have no checkpoints, and returns each batch's count.

@@ -23,6 +23,16 @@ function util.map(list, transform)
     return results
 end
 
+function util.filter(list, accepts)
+    local results = {}
+    for i = 1, #list do
+        if accepts(list[i]) then
+            results[#results + 1] = list[i]
+        end
+    end
+    return results
+end
+
 function util.extend(list, items)
     for i = 1, #items do
         list[#list + 1] = items[i]
