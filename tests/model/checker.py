@@ -51,7 +51,9 @@ class Checker:
         self.clock = clock
         self.engine = engine
         self.model = model(options, clock)
-        self.expected = Adapter(clock, self.model, elsewhere=Model(options, clock))
+        elsewhere = Model(options, clock)
+        elsewhere.next_id = self.model.next_id
+        self.expected = Adapter(clock, self.model, elsewhere=elsewhere)
         handles = engine.queue(name, options), engine.queue(name, {})
         self.actual = Adapter(clock, *handles, elsewhere=engine.queue(f"{name} elsewhere", options))
 
