@@ -90,6 +90,13 @@ def job_renumbered(store: StoreState, job: Job, old_id: int) -> None:
         batch.callback_id = job.id
 
 
+def cancel_callbacks(store: StoreState, queue: QueueState, group: str) -> None:
+    """Cancel the callbacks that would join a group."""
+    for batch in store.batches.values():
+        if batch.callback is not None and (batch.callback_queue, batch.callback.group) == (queue.name, group):
+            _finish(store, batch)
+
+
 def retains(store: StoreState, job: Job) -> bool:
     """Whether a dead job must outlive `keep_dead`, because it blocks a callback or the callback may count it."""
     if job.state != "dead" or job.batch not in store.batches:

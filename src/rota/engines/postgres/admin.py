@@ -22,6 +22,9 @@ PURGE_CHUNK = Statement(
 SWEEP = Statement("SELECT * FROM {schema}.sweep(%s, %s)")
 PRUNE = Statement("SELECT {schema}.prune(%s, %s)")
 SWEEP_KEYS = Statement("SELECT * FROM {schema}.sweep_keys(%s, %s, %s)")
+FORGET_CALLBACKS = Statement("SELECT {schema}.forget_callbacks(%s, %s, %s)")
+FORGET_KEYS = Statement("SELECT * FROM {schema}.forget_keys(%s, %s, %s)")
+FORGET_GROUP = Statement("SELECT {schema}.forget_group(%s, %s)")
 STORE_OPTIONS = Statement(f"SELECT {{schema}}.store_options(%s, %s, {JSON}, {JSON}, %s)")
 
 
@@ -55,6 +58,17 @@ def prune(queue: Handle) -> Steps[bool]:
     """Delete one chunk of expired keys, groups and pauses, and return whether there may be more."""
     ((has_more,),) = yield PRUNE, (queue.now(), queue.name)
     return bool(has_more)
+
+
+def forget_group(queue: Handle, group: str) -> Steps[None]:
+    """Delete the state that outlives a group's jobs, in chunks."""
+    has_more = True
+    while has_more:
+        ((has_more,),) = yield FORGET_CALLBACKS, (queue.now(), queue.name, group)
+    cursor: str | None = ""
+    while cursor is not None:
+        ((cursor,),) = yield FORGET_KEYS, (queue.name, group, cursor)
+    yield FORGET_GROUP, (queue.name, group)
 
 
 def store_options(now: int | None, queue: str, options: dict[str, Any]) -> Steps[None]:

@@ -28,7 +28,7 @@ CONFIRMED = frozenset(
     {"enqueue", "start_batch", "signal", "replace_signal", "commit", "confirm"}
     | {"set_options", "define_limit", "replace_schedule", "pause", "resume", "run_now", "redrive"}
     | {"update", "repair"}
-    | {"cancel", "request_cancel", "cancel_children", "cancel_batch", "purge"}
+    | {"cancel", "request_cancel", "cancel_children", "cancel_batch", "purge", "forget_callbacks", "forget_group"}
     | {"load", "advance_sequence", "clear_queue", "clear_store"}
 )
 # Transactions take their locks with these, and do their own waiting if another transaction is in the way.

@@ -182,6 +182,28 @@ function api.prune(queue)
     return count == CHUNK_SIZE
 end
 
+-- Deletes one page of a group's keys that no live job holds, and an empty group's rate. Returns the next cursor.
+-- Request: group, cursor
+function api.forget_group(queue, request)
+    local cursor, keys = db.scan_fields(queue.keys.unique_keys, request.cursor)
+    for _, key in ipairs(keys) do
+        local record = unique.get(queue, key)
+        if record and record.group == request.group and not record.transaction then
+            local job = jobs.find(queue, record.id)
+            if not (job and jobs.is_live(job)) then
+                db.write('HDEL', queue.keys.unique_keys, key)
+                timers.cancel_retention(queue, 'key', key)
+            end
+        end
+    end
+    if groups.load(queue, request.group).size == 0 then
+        db.write('HDEL', queue.keys.group_rates, request.group)
+        db.write('ZREM', queue.keys.throttled, request.group)
+        timers.cancel_retention(queue, 'rate', request.group)
+    end
+    return cursor
+end
+
 -- Redriving
 
 local function assign_new_id(queue, job)

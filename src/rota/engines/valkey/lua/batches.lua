@@ -226,6 +226,21 @@ function api.cancel_batch(_, request)
     return #pending
 end
 
+-- Cancels one page of the callbacks that would join a group, and returns the next cursor.
+-- Request: queue, group, cursor
+function api.forget_callbacks(_, request)
+    local cursor, refs = db.scan_fields(db.store_key('batch_callbacks'), request.cursor)
+    for _, ref in ipairs(refs) do
+        local batch = batches.get(util.to_id(ref))
+        local callback = batch.callback_queue == request.queue and batches.get_callback(batch)
+        if callback and callback.group == request.group then
+            cancel_callback(batch)
+            update(batch)
+        end
+    end
+    return cursor
+end
+
 -- Deletes the old batches whose callback is done or gone, and looks at the others again after an interval. Returns the
 -- time, whether more are due, and whether any batch is left.
 -- Request: retention, interval
