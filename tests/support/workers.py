@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import weakref
 from collections.abc import Callable, Iterable
 from functools import partial
 from operator import eq
@@ -76,6 +77,9 @@ class HandlerApp(rota.App):
         return super().drain(raises=raises) if advance is None else drain(self, advance)
 
 
+_worker_threads: weakref.WeakSet[WorkerThread] = weakref.WeakSet()
+
+
 class WorkerThread:
     """Calls `app.run` in a thread, and waits until the worker has started."""
 
@@ -86,6 +90,7 @@ class WorkerThread:
         not_started = ("idle",) if app._registry.binding.opened is None else ("idle", "opening")
         self._thread = threading.Thread(target=self._run, args=(options,), daemon=True)
         self._thread.start()
+        _worker_threads.add(self)
         until(lambda: app.health().state not in not_started or not self.is_alive())
 
     def _run(self, options: dict[str, Any]) -> None:
@@ -93,6 +98,13 @@ class WorkerThread:
             self.app.run(**options)
         except BaseException as error:
             self.error = error
+
+    def wait_for_log(self) -> None:
+        """Let the worker's log thread catch up, unless the test is blocking it."""
+        worker, has_caught_up = self.app._runner._worker, threading.Event()
+        if worker is not None and worker._announcer.log.backlog:
+            worker._announcer.log.submit(has_caught_up.set, weight=0)
+            has_caught_up.wait(2)
 
     def is_alive(self) -> bool:
         return self._thread.is_alive()
@@ -171,7 +183,9 @@ def counts(app: rota.App) -> dict[str, int]:
 
 
 def logged(caplog: pytest.LogCaptureFixture, event: str) -> list[Any]:
-    """Return the log records of one worker event."""
+    """Return the log records of one worker event, once the workers in threads have written what they have queued."""
+    for thread in list(_worker_threads):
+        thread.wait_for_log()
     return [record for record in caplog.records if getattr(record, "event", None) == event]
 
 

@@ -231,3 +231,17 @@ def test_a_jobs_page_explains_why_workers_release_it(store: rota.Store, client: 
     assert "f the task 'wave' is new, restart the workers" in client.text(f"/jobs/{unknown}")
     report(store, "default", unknown=[("default", "wave")])
     assert "Workers do not know the task wave." in client.text(f"/jobs/{unknown}")
+
+
+def test_job_page_says_where_a_job_is_stuck_and_which_worker_it_died_with(client, store, clock):
+    queue = store.queue("mails")
+    job_id = queue.enqueue(1, max_attempts=1, visibility=100)
+    queue.claim_one("w1")
+    running = [(job_id, "mails", None, store.session.engine.now())]
+    report(store, "w1", running=running, stacks={'  File "shop.py", line 7, in <call_vendor>\n': [job_id]})
+
+    assert "line 7, in &lt;call_vendor&gt;" in client.get(f"/jobs/{job_id}").text
+
+    clock.advance(101)
+    assert queue.claim_one("w2") is None
+    assert "worker w1 was lost" in client.get(f"/jobs/{job_id}").text

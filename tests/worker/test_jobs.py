@@ -61,7 +61,7 @@ def test_handler_can_settle_its_job_with_any_call(
 
 
 @MEMORY
-def test_error_after_settlement_is_logged(store: rota.Store, running: Any, caplog: pytest.LogCaptureFixture) -> None:
+def test_error_after_settlement_is_logged(store: rota.Store, caplog: pytest.LogCaptureFixture) -> None:
     worker = HandlerApp(store)
 
     @worker.handles("q")
@@ -70,8 +70,7 @@ def test_error_after_settlement_is_logged(store: rota.Store, running: Any, caplo
         raise LookupError("no money")
 
     store.queue("q").enqueue("pay")
-    running(worker)
-    until(lambda: counts(worker) == {"acked": 1} and not busy(worker))
+    worker.run(burst=True)
     (event,) = [log for log in caplog.records if log.name == "rota.worker" and log.levelno >= logging.WARNING]
     assert (event.event, event.error) == ("error_after_settlement", "LookupError")
     assert event.exc_info

@@ -28,6 +28,10 @@ from support.workers import (
 pytestmark = MEMORY
 
 
+def last_line(job: rota.JobRecord) -> str:
+    return (job.last_error or "").rpartition("\n")[2]
+
+
 def test_async_handler_is_cancelled_at_its_timeout(store: rota.Store) -> None:
     app, queue = HandlerApp(store), store.queue("q", backoff=600)
 
@@ -41,7 +45,7 @@ def test_async_handler_is_cancelled_at_its_timeout(store: rota.Store) -> None:
 
     queue.enqueue_many(["re-raises", "swallows"])
     app.run(burst=True)
-    assert [(job.state, job.last_error) for job in queue.jobs()] == [
+    assert [(job.state, last_line(job)) for job in queue.jobs()] == [
         ("pending", "TimeoutError: timed out after 0.1 s")
     ] * 2
 
@@ -71,7 +75,7 @@ def test_timed_out_thread_keeps_its_lease_but_not_its_slot(
         monkeypatch.setattr(policy, "MAX_OVERRUN", 0)
     else:
         proceed.set() if end == "thread" else worker.stop()
-    assert until(lambda: record(queue, job_id).last_error) == "TimeoutError: timed out after 0.05 s"
+    assert until(lambda: last_line(record(queue, job_id))) == "TimeoutError: timed out after 0.05 s"
     proceed.set()
 
 
@@ -110,7 +114,7 @@ def test_unstoppable_async_handler_loses_its_job(
     until(lambda: counts(app) == {"retried": 1, "timed_out": 1})
     proceed.set()
     until(lambda: not app.health().queues[0].running)
-    assert (record(queue, job_id).state, record(queue, job_id).last_error) == (
+    assert (record(queue, job_id).state, last_line(record(queue, job_id))) == (
         "pending",
         "TimeoutError: timed out after 0.1 s",
     )

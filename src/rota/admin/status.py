@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
-from rota.model import checkpoints
+from rota.model import checkpoints, rules
 from rota.model.rows import JobRow
-from rota.records import AuditEntry, JobRecord, Step
+from rota.records import AuditEntry, JobRecord, Step, WorkerRecord
 from rota.utils import tracebacks
 
 Tone = Literal["neutral", "info", "success", "warning", "danger"]
@@ -73,3 +73,18 @@ def job_status(job: JobRecord, now: float, is_celery: bool = False, steps: Seque
         case "Scheduled" if any(step.state == "waiting" or step.until is not None for step in steps):
             return Status("Waiting", "info", at=job.run_at)
     return Status(label, "neutral", at=max(job.run_at, job.enqueued_at))
+
+
+def reported_stack(job: JobRecord, workers: Iterable[WorkerRecord]) -> tuple[str, float] | None:
+    """Return where a long-running job was at its worker's last report, and the time of that report."""
+    for worker in workers:
+        for running in worker.running:
+            if running.stack and (running.id, running.since, worker.id) == (job.id, job.claimed_at, job.worker_id):
+                return running.stack, worker.seen_at
+    return None
+
+
+def lost_worker(job: JobRecord) -> str:
+    """Name the worker that a job died with, if that is known."""
+    is_known = job.failures and job.failures[-1].error == rules.WORKER_LOST
+    return f"worker {job.failures[-1].worker_id}" if is_known else "worker"

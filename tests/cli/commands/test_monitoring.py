@@ -221,3 +221,20 @@ def test_stats_warns_if_a_queue_has_lost_its_workers(cli: Cli, store: rota.Store
         dashboard.report(earlier, "mail")
 
     assert "every worker for mail was lost" in cli.ok("stats").err
+
+
+def test_show_has_the_stack_of_this_attempt_only(cli, store):
+    engine, queue = store.session.engine, store.queue("mail")
+    job_id = queue.enqueue(1)
+    job = queue.claim_one("w1")
+    running = [(job_id, "mail", None, round(queue.get_job(job_id).claimed_at * MICROSECONDS))]
+    about = {"host": "h1", "version": "0.2.0", "process": 7, "queues": ["mail"], "concurrency": 5, "busy": 1}
+    about |= {"running": running, "stacks": {"in call_vendor\n": [job_id]}}
+    engine.monitoring.report(WorkerReport("w1", json.dumps(about), [], []))
+
+    assert "  in call_vendor" in cli.ok("show", str(job_id)).out
+    assert cli.ok("show", str(job_id), "--json").json["stack"] == "in call_vendor\n"
+
+    job.release()
+    queue.claim_one("w2")
+    assert "call_vendor" not in cli.ok("show", str(job_id)).out

@@ -282,3 +282,5 @@ def test_each_exhausted_job_is_reported_to_one_claim(
 
     assert sorted(job_id for call in calls for job_id in call.result(TIMEOUT).dead_ids) == abandoned
     assert [job.id for job in queue.dead_letters() if not job.worker_lost] == [failed]
+    (failure,) = queue.get_job(abandoned[0]).failures
+    assert (failure.worker_id, failure.seconds, failure.error) == ("crashed", 1, "worker lost")

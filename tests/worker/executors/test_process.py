@@ -101,7 +101,7 @@ def test_interrupted_child_is_killed_with_its_subprocesses(
         until(lambda: counts(app) == {"lost": 1})
     else:
         until(lambda: counts(app) == {"retried": 1, "timed_out": 1})
-        assert record(result).last_error == "TimeoutError: timed out after 3 s"
+        assert record(result).last_error.endswith("TimeoutError: timed out after 3 s")
     until(lambda: not any(map(is_alive, processes)))
 
 

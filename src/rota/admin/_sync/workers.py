@@ -64,7 +64,8 @@ def current_workers(store: Store) -> list[WorkerRecord]:
             unfinished.add(name)
 
     def with_leases(worker: WorkerRecord) -> WorkerRecord:
-        jobs = sorted(leases[worker.id], key=lambda job: job.since)
+        reported = {(job.id, job.since): job for job in worker.running}  # These may have a stack.
+        jobs = sorted((reported.get((job.id, job.since), job) for job in leases[worker.id]), key=lambda job: job.since)
         # Beyond its slots, a worker holds prefetched jobs. Celery may acknowledge a task before it starts.
         is_counted = worker.lost or (worker.celery_node is None and unfinished.isdisjoint(worker.queues))
         busy = min(len(jobs), worker.concurrency) if is_counted else worker.busy

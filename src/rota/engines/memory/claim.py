@@ -52,7 +52,10 @@ def _check_not_inherited(queue: QueueState) -> None:
 def _dead_letter_exhausted(store: StoreState, queue: QueueState) -> list[int]:
     ids = sorted(job.id for job in queue.exhausted)
     for job_id in ids:
-        dead_letter(store, queue, queue.jobs[job_id], rules.MAX_ATTEMPTS, queue.now)
+        job = queue.jobs[job_id]
+        assert job.claim is not None
+        job.failures = rules.add_lost_attempt(job.failures, job.attempts, job.claim)
+        dead_letter(store, queue, job, rules.MAX_ATTEMPTS, queue.now)
     return ids
 
 

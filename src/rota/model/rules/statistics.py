@@ -8,7 +8,7 @@ from typing import get_args
 
 from rota.model.metrics import interval_start
 from rota.model.rows import ErrorGroupRow, JobRow, OverviewRow, RowFilter, State, StatsRow, convert
-from rota.model.rules.constants import COUNT_LIMIT, FAILED, HISTORY_MINUTES, MINUTE_COUNT_LIMIT
+from rota.model.rules.constants import COUNT_LIMIT, FAILED, HISTORY_MINUTES, MINUTE_COUNT_LIMIT, WORKER_LOST
 from rota.model.rules.lifecycle import last_failure_time
 from rota.utils.tracebacks import error_cause
 from rota.utils.units import MINUTE
@@ -66,7 +66,7 @@ def latest_failure(job: JobRow) -> tuple[int, str]:
     """Return the time and the error of a retrying job's latest failure."""
     failed_at = last_failure_time(job)
     if failed_at is None:  # An expired lease consumes an attempt without recording a failure.
-        return job.claimed_at or job.run_at, "worker lost"
+        return job.claimed_at or job.run_at, WORKER_LOST
     return failed_at, job.last_error or FAILED
 
 

@@ -42,6 +42,8 @@ class Setup:
     """The worker's `multiprocessing` start method, for tasks that start processes themselves."""
     loggers: list[LoggerConfig]
     max_memory: int | None
+    stack_interval: float
+    """The seconds between two `Stack` messages about a running job."""
 
 
 @dataclass
@@ -102,6 +104,13 @@ class JobCall:
 
 
 @dataclass
+class Stack:
+    """From the child: where its job is. One is also sent just before an `Interrupt` takes effect."""
+
+    frames: str | None
+
+
+@dataclass
 class StopWorker:
     """From the child: a task has called `app.stop()` or `app.finish()`."""
 
@@ -130,4 +139,4 @@ class Finished:
     """The last log lines, which the worker stores with the outcome."""
 
 
-ChildMessage = Loaded | Ready | Refused | Log | JobCall | StopWorker | Closed | Finished
+ChildMessage = Loaded | Ready | Refused | Log | JobCall | Stack | StopWorker | Closed | Finished
