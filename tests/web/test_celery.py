@@ -42,12 +42,11 @@ def test_search_finds_every_retry(store: rota.Store, make_client: Callable[..., 
     assert client.job_ids(client.link(f"/jobs/{first}", CELERY_ID) or "") == [retry, first]
 
 
-def test_header_search_continues_in_a_long_queue(store: rota.Store, client: Client) -> None:
+def test_header_search_reaches_the_end_of_a_long_queue(store: rota.Store, client: Client) -> None:
     job = publish(store)
     store.queue("celery").enqueue_many(envelope(id=str(number)) for number in range(1_000))
 
-    assert "No matches so far" in client.text(f"/search?q={CELERY_ID}")
-    assert client.job_ids(client.link(f"/search?q={CELERY_ID}", "celery") or "") == [job]
+    assert client.job_ids(f"/search?q={CELERY_ID}") == [job]
 
 
 @pytest.mark.parametrize("redact", [lambda job: {**job.payload, "card": "hidden"}, lambda job: 1 / 0])

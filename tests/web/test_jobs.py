@@ -20,14 +20,14 @@ from .conftest import Client
 MAILS = "/jobs?queue=mails"
 
 
-@pytest.mark.parametrize(("query", "label"), [("", "Next page"), ("&search=order", "Continue search")])
+@pytest.mark.parametrize("query", ["", "&search=order"])
 @pytest.mark.parametrize("order", ["newest", "oldest"])
-def test_pagination(client: Client, store: rota.Store, order: str, query: str, label: str) -> None:
+def test_pagination(client: Client, store: rota.Store, order: str, query: str) -> None:
     ids = store.queue("mails").enqueue_many({"order": number} for number in range(120))
     url, pages = f"{MAILS}&order={order}{query}", []
     while url:
         pages.append(client.job_ids(url))
-        url = client.link(url, label)
+        url = client.link(url, "Next page")
 
     ids = sorted(ids, reverse=order == "newest")
     assert pages == [ids[:50], ids[50:100], ids[100:]]
@@ -60,12 +60,12 @@ def test_tabs_and_filters(client: Client, store: rota.Store, clock: ManualClock)
     assert 'city="Köln", floor=3 Retrying timeout 1 / 3 in 60s' in client.text(MAILS)
 
 
-def test_search_is_bounded_and_can_be_continued(client: Client, store: rota.Store) -> None:
+def test_a_search_runs_to_the_end(client: Client, store: rota.Store) -> None:
     needle, *_ = store.queue("mails").enqueue_many(["needle", *range(1_000)])
     url = f"{MAILS}&search=needle"
 
-    assert "No matches so far" in client.text(url)
-    assert client.job_ids(client.link(url, "Continue search")) == [needle]
+    assert client.job_ids(url) == [needle]
+    assert client.link(url, "Next page") is None
 
 
 @pytest.mark.parametrize("query", ["name=greet", "search=1", "state=scheduled"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
@@ -46,11 +47,17 @@ def has_failed_to_read(job: JobRecord, signal: str) -> bool:
     return has_failed and checkpoints.describe_mismatch(f"signal:{signal}") in (job.last_error or "")
 
 
+def removal_label(entry: AuditEntry) -> str | None:
+    """Return how an audit entry has removed its jobs, if it has."""
+    match = re.match(r"rota (?:--json )?(cancel|batches cancel|purge) ", entry.command)
+    return match and ("Deleted" if match[1] == "purge" else "Cancelled")
+
+
 def missing_status(job_id: int, audit_log: Sequence[AuditEntry]) -> Status:
     """Summarize a job that is no longer stored. Success and a cancellation from code both leave no trace."""
     latest = next((entry for entry in audit_log if job_id in entry.ids), None)
-    if latest and latest.command.startswith(("rota cancel ", "rota batches cancel ", "rota purge ")):
-        return Status("Deleted" if latest.command.startswith("rota purge") else "Cancelled", "warning", at=latest.at)
+    if latest and (label := removal_label(latest)):
+        return Status(label, "warning", at=latest.at)
     return Status("Done or deleted", "neutral")
 
 

@@ -20,8 +20,9 @@ from rota.model import rules
 from rota.model.rows import JobRow, Reason, RowFilter, State, Waiting
 from rota.model.task_calls import visible_headers
 from rota.serialization.arguments import TypedIn, decode_arguments, has_argument
-from rota.serialization.codecs import to_strict_json
+from rota.serialization.codecs import JSON, decode_or_error, to_strict_json
 from rota.utils import units, validation
+from rota.utils.formatting import format_inline, format_json
 from rota.utils.quoting import excerpt
 from rota.utils.tracebacks import clean_error, error_cause
 from rota.utils.units import Instant
@@ -35,8 +36,20 @@ class PayloadReader:
         return decode_arguments(queue.codec, job.payload)
 
     def texts(self, queue: BoundQueue, job: JobRow) -> Iterator[str]:
-        """Yield the spellings of a job's payload that a search looks at."""
-        yield str(job.payload)
+        """Yield the `spellings` of a job's payload. One that cannot be decoded is searched as it is stored."""
+        if queue.codec is JSON and isinstance(job.payload, str):
+            yield job.payload  # Usually the only one needed, which spares decoding it.
+            yield format_inline(decode_or_error(JSON, job.payload))
+        elif isinstance(payload := queue.record(job).payload, PayloadError):
+            yield str(job.payload)
+        else:
+            yield from spellings(payload)
+
+
+def spellings(payload: Any) -> Iterator[str]:
+    """Yield a payload as compact JSON, and as lists display it. The two differ only in punctuation and spaces."""
+    yield format_json(payload, indent=None, separators=(",", ":"))
+    yield format_inline(payload)
 
 
 @dataclass(frozen=True)
@@ -179,13 +192,19 @@ class Selection:
         return has_failed and has_text and where.cause in (None, cause) and where.reason in (None, job.reason)
 
     def _contains_text(self, queue: BoundQueue, job: JobRow) -> bool:
-        texts = map(str.casefold, self.reader.texts(queue, job))
-        return any(spelling in text for text in texts for spelling in self._spellings)
+        plain, escaped, has_punctuation = self._search_terms
+        for text in map(str.casefold, self.reader.texts(queue, job)):
+            if plain in text or escaped in text:
+                return True
+            if not has_punctuation:
+                break
+        return False
 
     @cached_property
-    def _spellings(self) -> set[str]:
+    def _search_terms(self) -> tuple[str, str, bool]:
+        text = self.search or ""
         # Celery's messages are stored with JSON's escapes for all non-ASCII characters.
-        return {text.casefold() for text in (self.search or "", json.dumps(self.search)[1:-1])}
+        return text.casefold(), json.dumps(text)[1:-1].casefold(), not set(text).isdisjoint('=", :\\')
 
     def _has_arguments(self, queue: BoundQueue, job: JobRow) -> bool:
         try:

@@ -12,6 +12,7 @@ from rota.serialization.envelopes import is_celery_message
 from rota.serialization.tags import RESERVED_KEYS
 
 _MISSING = object()
+_SCALARS = (str, int, float, type(None))
 
 
 class TypedIn(NamedTuple):
@@ -61,7 +62,7 @@ def has_argument(payload: Any, name: str, wanted: Any) -> bool:
 
 
 def _member(value: Any, name: str) -> Any:
-    if isinstance(value, dict | Mapping):
+    if type(value) is dict or isinstance(value, Mapping):
         return value.get(name, _MISSING)
     if isinstance(value, list | tuple):
         return value[int(name)] if name in map(str, range(len(value))) else _MISSING
@@ -72,7 +73,7 @@ def _member(value: Any, name: str) -> Any:
 
 def _equals(found: Any, wanted: Any) -> bool:
     """Compare a stored value with JSON data. Unlike in Python, `True` is not 1."""
-    if isinstance(found, str | int | float | None):
+    if isinstance(found, _SCALARS):
         return found == wanted and isinstance(found, bool) == isinstance(wanted, bool)
     if isinstance(found, list | tuple):
         return isinstance(wanted, list) and len(found) == len(wanted) and all(map(_equals, found, wanted))

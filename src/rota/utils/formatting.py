@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime
+from typing import Any
 
 MISSING = "–"
 
@@ -90,3 +92,20 @@ def _format_amount(amount: float) -> str:
 def format_iso(timestamp: float) -> str:
     """Format POSIX seconds exactly, as the CLI's options take them."""
     return datetime.fromtimestamp(timestamp, UTC).isoformat().replace("+00:00", "Z")
+
+
+def format_inline(payload: Any) -> str:
+    """Format a payload on one line, with a dict as keyword arguments: `to="ada", copies=2`."""
+    if isinstance(payload, dict):
+        return ", ".join(f"{name}={format_json(value, indent=None)}" for name, value in payload.items())
+    return format_json(payload, indent=None)
+
+
+def format_json(value: Any, indent: int | None = 2, separators: tuple[str, str] | None = None) -> str:
+    """Format a value as JSON, falling back to `repr`."""
+    if isinstance(value, Exception):
+        return f"Cannot be decoded: {value}"
+    try:
+        return json.dumps(value, indent=indent, separators=separators, ensure_ascii=False, default=repr)
+    except (TypeError, ValueError):  # Unsupported keys, or a circular reference.
+        return repr(value)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import replace
+from typing import ClassVar
 
 from rota.admin.plans import Advice, Outcome, Plan
 from rota.admin.selection import Scope
 from rota.client.stores import AsyncStore
+from rota.engines.base.bulk import in_chunks
 from rota.errors import RotaError
 
 
@@ -18,6 +20,9 @@ class Action(ABC):
     plan repeats the checks, and drops the jobs that have changed in the meantime. Without a confirmation, pass the
     first plan.
     """
+
+    max_audit_entries: ClassVar[int] = 1
+    """How many entries it may write for each queue. Each has the IDs of up to 1,000 jobs."""
 
     @abstractmethod
     async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
@@ -49,7 +54,8 @@ class Action(ABC):
             return outcome
         try:
             for queue, ids in _ids_by_queue(plan, outcome).items():
-                await store.log_action(user, command, queue=queue, outcome=outcome.message, ids=ids)
+                for part in (in_chunks(ids) or [ids])[: self.max_audit_entries]:
+                    await store.log_action(user, command, queue=queue, outcome=outcome.message, ids=part)
         except RotaError as error:
             return replace(outcome, advice=[*outcome.advice, Advice(f"could not write to the audit log: {error}")])
         return outcome

@@ -10,13 +10,14 @@ from typing import Any, ClassVar
 
 from rota.admin._async import selecting
 from rota.admin._async.actions import Action
-from rota.admin.plans import Advice, Outcome, Plan, describe_counts, describe_jobs, describe_reasons
+from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_counts, describe_jobs, describe_reasons
 from rota.admin.selection import Scope
 from rota.admin.status import state_label
 from rota.client._async import paging, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.client.selection import Selection, died_at
 from rota.client.stores import AsyncStore
+from rota.errors import PayloadError
 from rota.model.rows import JobRow, State
 from rota.utils.formatting import format_count, pluralize
 
@@ -51,6 +52,12 @@ class JobAction(Action):
         return {}
 
     async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
+        try:
+            return await self._plan(store, confirmed)
+        except PayloadError as error:
+            raise Refused(str(error)) from None
+
+    async def _plan(self, store: AsyncStore, confirmed: Scope | None) -> Plan:
         plan, now = Plan(summary="", is_confirmed=confirmed is not None), store.session.engine.now()
         allowed = None if confirmed is None else confirmed.descendants.union(confirmed.ids())
         along: dict[int, str] = {}

@@ -5,10 +5,12 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import replace
+from typing import ClassVar
 
 from rota.admin.plans import Advice, Outcome, Plan
 from rota.admin.selection import Scope
 from rota.client.stores import Store
+from rota.engines.base.bulk import in_chunks
 from rota.errors import RotaError
 
 
@@ -19,6 +21,9 @@ class Action(ABC):
     plan repeats the checks, and drops the jobs that have changed in the meantime. Without a confirmation, pass the
     first plan.
     """
+
+    max_audit_entries: ClassVar[int] = 1
+    """How many entries it may write for each queue. Each has the IDs of up to 1,000 jobs."""
 
     @abstractmethod
     def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
@@ -50,7 +55,8 @@ class Action(ABC):
             return outcome
         try:
             for queue, ids in _ids_by_queue(plan, outcome).items():
-                store.log_action(user, command, queue=queue, outcome=outcome.message, ids=ids)
+                for part in (in_chunks(ids) or [ids])[: self.max_audit_entries]:
+                    store.log_action(user, command, queue=queue, outcome=outcome.message, ids=part)
         except RotaError as error:
             return replace(outcome, advice=[*outcome.advice, Advice(f"could not write to the audit log: {error}")])
         return outcome

@@ -11,13 +11,14 @@ from typing import Any, ClassVar
 
 from rota.admin._sync import selecting
 from rota.admin._sync.actions import Action
-from rota.admin.plans import Advice, Outcome, Plan, describe_counts, describe_jobs, describe_reasons
+from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_counts, describe_jobs, describe_reasons
 from rota.admin.selection import Scope
 from rota.admin.status import state_label
 from rota.client._sync import paging, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.client.selection import Selection, died_at
 from rota.client.stores import Store
+from rota.errors import PayloadError
 from rota.model.rows import JobRow, State
 from rota.utils.formatting import format_count, pluralize
 
@@ -52,6 +53,12 @@ class JobAction(Action):
         return {}
 
     def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        try:
+            return self._plan(store, confirmed)
+        except PayloadError as error:
+            raise Refused(str(error)) from None
+
+    def _plan(self, store: Store, confirmed: Scope | None) -> Plan:
         plan, now = Plan(summary="", is_confirmed=confirmed is not None), store.session.engine.now()
         allowed = None if confirmed is None else confirmed.descendants.union(confirmed.ids())
         along: dict[int, str] = {}

@@ -155,6 +155,7 @@ class Cancel(JobAction):
     force: bool = False
 
     equal_states = ("pending", "processing")
+    max_audit_entries = 100  # They are all that tells a cancelled job from one that has succeeded.
 
     @property
     def requirement(self) -> str:

@@ -11,8 +11,8 @@ from starlette.exceptions import HTTPException
 from rota.admin.status import Status, job_status, missing_status
 from rota.model import cron
 from rota.records import AuditEntry, Schedule
+from rota.utils.formatting import format_json
 from rota.web.context import PAGE_SIZE, Context, Page
-from rota.web.payloads import format_json
 
 _UPCOMING_RUNS = 5
 

@@ -11,11 +11,9 @@ from rota.client.selection import Selection
 from rota.records import SearchResult
 from rota.web.context import Context, Page
 from rota.web.payloads import Redactor
-from rota.web.views.jobs import Row, read_rows
+from rota.web.views.jobs import Listing, Row, read_rows
 
 _MAX_MATCHES = 100
-_MAX_SEARCHED_QUEUES = 100
-_MAX_LONG_QUEUES = 5
 
 
 class Match(NamedTuple):
@@ -29,13 +27,15 @@ class Match(NamedTuple):
 async def search(context: Context) -> Page | Response:
     """Look up a job ID, unique key, group or queue, and redirect if there is exactly one match.
 
-    If there is none, search the arguments of recent jobs, which include Celery's task IDs.
+    If there is none, search the arguments of all jobs, which include Celery's task IDs.
     """
     text = (context.name("q") or "").strip()
-    matches = [_match(context, text, result) for result in await context.store.search(text)] if text else []
     # Pages print IDs as "#113".
     if (number := re.fullmatch(r"#\s*([0-9]{1,18})", text)) and (job := await context.store.get_job(int(number[1]))):
-        matches.insert(0, _match(context, text, SearchResult(job.queue, job.id)))
+        results = [SearchResult(job.queue, job.id)]
+    else:
+        results = await context.store.search(text) if text else []
+    matches = [_match(context, text, result) for result in results]
     queues = await context.store.queues()
     if text in queues:
         matches.insert(0, Match(f"Queue {text}", text, context.url("/queues/detail", queue=text)))
@@ -54,16 +54,14 @@ async def search(context: Context) -> Page | Response:
     return Page("search.html", f"Search results for “{text}”", values, auto_refresh=False)
 
 
-async def _search_arguments(context: Context, queues: list[str], text: str) -> tuple[list[Row], dict[str, int | None]]:
-    """Return the matches, newest first, and a cursor for each queue that was not searched to its end."""
-    filters, redactor = {"selection": Selection(None), "newest_first": True}, Redactor(context.dashboard.redactors)
+async def _search_arguments(context: Context, queues: list[str], text: str) -> tuple[list[Row], dict[str, int]]:
+    """Return the matches, newest first, and a cursor for each queue that has more than a page of them."""
+    redactor = Redactor(context.dashboard.redactors)
+    listing = Listing(Selection(None, search=text, reader=redactor), redactor, is_search=True)
     rows: list[Row] = []
-    unfinished: dict[str, int | None] = {}
-    for index, name in enumerate(queues):
-        if index >= _MAX_SEARCHED_QUEUES or len(unfinished) >= _MAX_LONG_QUEUES:
-            unfinished[name] = None
-            continue
-        found, cursor = await read_rows(context.store.queue(name), filters, None, redactor, text)
+    unfinished: dict[str, int] = {}
+    for name in queues:
+        found, cursor = await read_rows(context.store.queue(name), listing, None)
         rows += found
         if cursor is not None:
             unfinished[name] = cursor
