@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from model.adapter import Adapter, Clock, Difference
-from model.queries import Model
+from model.queries import Model, ModelStore
 from model.transaction import ModelTransaction
 from rota.engines.protocol import Engine
 from rota.errors import DuplicateJob, LeaseLost, RotaError
@@ -47,15 +47,16 @@ class Checker:
 
     def __init__(self, engine: Engine, clock: Clock, options: dict[str, Any], model: type[Model] = Model) -> None:
         clock.begin()
+        engine.resume()  # An earlier trace that was cut short may have left the store paused.
         name = f"model {next(_numbers)}"
         self.clock = clock
         self.engine = engine
         self.model = model(options, clock)
         elsewhere = Model(options, clock)
         elsewhere.next_id = self.model.next_id
-        self.expected = Adapter(clock, self.model, elsewhere=elsewhere)
+        self.expected = Adapter(clock, ModelStore(self.model, elsewhere), self.model, elsewhere=elsewhere)
         handles = engine.queue(name, options), engine.queue(name, {})
-        self.actual = Adapter(clock, *handles, elsewhere=engine.queue(f"{name} elsewhere", options))
+        self.actual = Adapter(clock, engine, *handles, elsewhere=engine.queue(f"{name} elsewhere", options))
 
     def __getattr__(self, call: str) -> Callable[..., Any]:
         return lambda *arguments, **options: self.play(Step(call, arguments, options))
@@ -75,6 +76,9 @@ class Checker:
             self.play(Step("peek", (3,)))
             self.check_poll()
             self.check_retrying()
+            # An engine may count a job whose lease has expired as due.
+            if all(job.state == "pending" or self.model.is_running(job) for job in self.model.live()):
+                self.play(Step("largest_groups", (3,)))
             # Exhausted jobs may distort these two until a claim dead-letters them.
             if not self.model.exhausted():
                 self.check_explain()
@@ -112,7 +116,7 @@ class Checker:
     def check_poll(self) -> None:
         """Check that a poll never misses work. False positives are allowed (X7)."""
         # A paused or saturated queue may leave its exhausted jobs for later.
-        has_exhausted = self.model.exhausted() and not self.model.active_pause(None) and self.model.capacity() > 0
+        has_exhausted = self.model.exhausted() and not self.model.is_paused() and self.model.capacity() > 0
         latest = self.clock() if has_exhausted or self.model.peek(1) else self.model.next_due()
         name = self.actual.queue.name
         due = self.engine.poll([name]).get(name)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from model.operations import Operations
 from model.state import Job
-from rota.model.rows import ClaimRequest, GroupRow, JobRow, RowFilter, StatsRow
+from rota.model.rows import ClaimRequest, GroupRow, JobRow, Override, Pause, RowFilter, StatsRow
 
 
 class Model(Operations):
@@ -29,6 +29,15 @@ class Model(Operations):
         paused = {group for group in self.pauses if group is not None and self.active_pause(group)}
         names = paused | {job.group for job in self.live() if job.group is not None}
         return [self.group(name) for name in sorted(names) if after is None or name > after][:limit]
+
+    def largest_groups(self, limit: int) -> list[GroupRow]:
+        pending = [job for job in self.live() if job.state == "pending" and not self.is_expired(job)]
+        due = [job.group for job in pending if job.group is not None and job.run_at <= self.clock()]
+        names = sorted(set(due), key=lambda name: (-due.count(name), name))
+        return [self.group(name)._replace(due=due.count(name)) for name in names[:limit]]
+
+    def overrides(self) -> list[Override]:
+        return [override for name, override in sorted(self.overridden.items()) if override != Override(name)]
 
     def group(self, name: str) -> GroupRow:
         jobs = self.live(name)
@@ -60,6 +69,8 @@ class Model(Operations):
             next_due_at=None,
             pause=self.active_pause(None),
             now=self.clock(),
+            paused_groups=sum(group is not None and bool(self.active_pause(group)) for group in self.pauses),
+            store_pause=self.active_store_pause(),
         )
 
     def can_start(self, group: str) -> bool:
@@ -77,7 +88,8 @@ class Model(Operations):
 
     def instants(self) -> set[int]:
         """Return the times at which the ready jobs can change on their own."""
-        instants = {pause.until for pause in self.pauses.values() if pause.until is not None}
+        pauses = [*self.pauses.values(), self.store_pause]
+        instants = {pause.until for pause in pauses if pause and pause.until is not None} | {*self.next_starts.values()}
         for job in self.live():
             instants |= {job.run_at, (job.claim_expires_at or 0) + 1, (job.parked_until or 0) + 1, job.expires_at or 0}
         return instants
@@ -88,6 +100,25 @@ class Model(Operations):
         future.clock = lambda: instant
         future.dead_letter_exhausted()
         return future.ready()
+
+
+class ModelStore:
+    """The pause of a store (L13), of which each of its queues has a copy."""
+
+    def __init__(self, *queues: Model) -> None:
+        self.queues = queues
+
+    def pause(self, reason: str | None, until: int | None) -> bool:
+        current = self.queues[0].active_store_pause()
+        for queue in self.queues:
+            queue.store_pause = Pause(current.since if current else queue.clock(), until, reason)
+        return current is None
+
+    def resume(self) -> bool:
+        current = self.queues[0].active_store_pause()
+        for queue in self.queues:
+            queue.store_pause = None
+        return current is not None
 
 
 def row(job: Job) -> JobRow:

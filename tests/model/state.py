@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-from rota.model.rows import Pause, QueueOptions
+from rota.model.rows import Override, Pause, QueueOptions
 
 NO_LIMIT = 2**62
 
@@ -94,6 +94,10 @@ class QueueState:
         """The holder of each unique key, and the end of its `unique_for` period (Q15)."""
         self.pauses: dict[str | None, Pause] = {}
         """By group. `None` is the whole queue."""
+        self.store_pause: Pause | None = None
+        self.overridden: dict[str, Override] = {}
+        self.next_starts: dict[str, int] = {}
+        """When each group's rate allows its next claim (R2). Traces only use a burst of 1."""
         self.last_claims: dict[tuple[str, int], tuple[int, int]] = {}
         """Time and token of the last claim in each group, for each priority (L2)."""
         # IDs and tokens come from one counter (C10).
@@ -111,13 +115,14 @@ class QueueState:
         other = copy.copy(self)
         other.table = {job_id: copy.copy(job) for job_id, job in self.table.items()}
         other.keys, other.pauses, other.last_claims = {**self.keys}, {**self.pauses}, {**self.last_claims}
+        other.overridden, other.next_starts = {**self.overridden}, {**self.next_starts}
         return other
 
     # Claim order
 
     def ready(self, min_priority: int | None = None) -> list[Job]:
         """Return the ungrouped jobs and group heads that are claimable, in claim order (L1)."""
-        if self.active_pause(None) or self.capacity() <= 0:
+        if self.is_paused() or self.capacity() <= 0:
             return []
         heads = [job for job in self.live() if job.group is None and self.is_claimable(job)]
         for group in {job.group for job in self.live() if job.group is not None}:
@@ -140,9 +145,10 @@ class QueueState:
         return min([job for job in self.live(group) if self.is_claimable(job)], key=self.rank, default=None)
 
     def is_blocked(self, group: str) -> bool:
-        """Return whether a group is paused or at its concurrency limit (L3, L7)."""
+        """Return whether a group is paused, throttled or at its concurrency limit (L3, L7, R2)."""
         running = sum(self.occupies_slot(job) for job in self.live(group))
-        return self.active_pause(group) is not None or running >= self.limit_per_group()
+        is_throttled = self.next_starts.get(group, 0) > self.clock()
+        return self.active_pause(group) is not None or is_throttled or running >= self.group_limit(group)
 
     def rank(self, job: Job) -> tuple[int, ...]:
         """Return the sort key that decides which job of a group is next, unless the queue is ordered (L4)."""
@@ -179,6 +185,17 @@ class QueueState:
     def is_exhausted(self, job: Job) -> bool:
         return job.max_attempts is not None and job.attempts >= job.max_attempts
 
+    def group_limit(self, group: str) -> int:
+        """R7"""
+        override = self.overridden.get(group, Override(group))
+        return (not self.options.ordered and override.max_running) or self.limit_per_group()
+
+    def group_interval(self, group: str) -> int | None:
+        """Return the time between a group's claims, if it has a rate (R7). Traces only use rates such as `1/2.5s`."""
+        override = self.overridden.get(group, Override(group))
+        rate = (not self.options.transport and override.rate) or self.options.rate_per_group
+        return None if rate is None else round(float(rate[2:-1] or 1) * 1_000_000)
+
     def limit_per_group(self) -> int:
         return self.options.max_running_per_group or NO_LIMIT
 
@@ -193,3 +210,12 @@ class QueueState:
         if pause is None or (pause.until is not None and pause.until <= self.clock()):
             return None
         return pause
+
+    def active_store_pause(self) -> Pause | None:
+        """L13"""
+        pause = self.store_pause
+        return pause if pause and (pause.until is None or pause.until > self.clock()) else None
+
+    def is_paused(self) -> bool:
+        """Return whether a pause stops the whole queue."""
+        return bool(self.active_pause(None) or self.active_store_pause())

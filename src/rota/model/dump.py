@@ -26,6 +26,15 @@ class DumpedQueue(NamedTuple):
     options: dict[str, Any]
 
 
+class DumpedOverride(NamedTuple):
+    """A group's own limits."""
+
+    queue: str
+    group: str
+    max_running: int | None
+    rate: str | None
+
+
 class GroupClaim(NamedTuple):
     """A group's latest claim at one priority, which determines its position in the round robin."""
 
@@ -114,6 +123,7 @@ class DumpedPause(NamedTuple):
 RECORD_TYPES: dict[str, type[Any]] = {
     "limit": DumpedLimit,
     "queue": DumpedQueue,
+    "override": DumpedOverride,
     "job": DumpedJob,
     "checkpoint": DumpedCheckpoint,
     "key": DumpedKey,

@@ -138,8 +138,9 @@ def peek(store: StoreState, queue: QueueState, n: int) -> list[JobRow]:
 def next_due(store: StoreState, queue: QueueState, elapsed: int = 0) -> NextDue:
     """Return when to repeat a claim that started `elapsed` microseconds ago and found nothing."""
     next_timer = queue.timers.first()[0] if queue.timers else None
-    due_at = queue.pauses[None].until if queue.is_paused else next_timer
-    has_ready = queue.first_ready() is not None and not queue.is_paused
+    pause = rules.longest_pause([queue.pauses.get(None), store.pause])
+    due_at = pause.until if pause else next_timer
+    has_ready = queue.first_ready() is not None and not pause
     rates = [(limit.full_at, limit.rate, limit.debt) for limit in queue.limits]
     starts_at = rules.next_allowed_start(rates, queue.now, queue.now - elapsed)
     has_running_limit = any(limit.max_running is not None for limit in queue.limits)

@@ -114,7 +114,7 @@ def _read_metrics(
 
 
 def _summarize(store: StoreState, queue: QueueState) -> OverviewRow:
-    return rules.summarize(queue.name, queries.stats(store, queue), paused_groups=bool(queue.pauses.keys() - {None}))
+    return rules.summarize(queue.name, queries.stats(store, queue))
 
 
 def _checkpointed(store: StoreState, limit: int, before: int | None) -> list[tuple[str, int]]:

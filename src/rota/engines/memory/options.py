@@ -1,4 +1,4 @@
-"""Storing and changing queue options."""
+"""Storing and changing queue options and the overrides of groups."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from typing import Any
 
 from rota.engines.memory import limits
 from rota.engines.memory.state import QueueState, StoreState
-from rota.model import rates, rules
+from rota.model import rules
+from rota.model.rows import Override
 
 
 def declare(store: StoreState, queue: QueueState, options: dict[str, Any]) -> None:
@@ -27,10 +28,22 @@ def configure(store: StoreState, queue: QueueState, changes: dict[str, Any]) -> 
 
     queue.explicit_options, queue.options = explicit, options
     _attach_limits(store, queue)
-    queue.group_rate = None if options.rate_per_group is None else rates.load(options.rate_per_group)
     queue.clamp_rates()
     for group in queue.groups.values():
         queue.update_head(group)
+
+
+def configure_group(store: StoreState, queue: QueueState, group: str, changes: dict[str, Any]) -> None:
+    """Change a group's override. `None` restores the queue's limit."""
+    override = queue.overrides.pop(group, Override(group))._replace(**changes)
+    if override != Override(group):
+        queue.overrides[group] = override
+    queue.clamp_rate(group)
+
+
+def list_overrides(store: StoreState, queue: QueueState, group: str | None = None) -> list[Override]:
+    """Return the overrides sorted by group, or only that of one group."""
+    return sorted(override for override in queue.overrides.values() if group in (None, override.group))
 
 
 def _attach_limits(store: StoreState, queue: QueueState) -> None:

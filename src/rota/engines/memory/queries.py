@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from itertools import chain, islice
 from typing import get_args
@@ -109,7 +109,15 @@ def groups(store: StoreState, queue: QueueState, limit: int, after: str | None, 
     return [_group_row(queue, queue.groups.get(name) or Group(name, priority=0)) for name in page]
 
 
+def largest_groups(store: StoreState, queue: QueueState, limit: int) -> list[GroupRow]:
+    """Return the groups with the most jobs that are due."""
+    counts = Counter(job.group for job in queue.backlog if job.group is not None)
+    largest = heapq.nsmallest(limit, counts, key=lambda name: (-counts[name], name))
+    return [_group_row(queue, queue.groups[name])._replace(due=counts[name]) for name in largest]
+
+
 def _group_row(queue: QueueState, group: Group) -> GroupRow:
+    options = queue.group_options(group.name)
     jobs = list(islice(group.jobs.values(), rules.GROUP_COUNT_LIMIT))
     return GroupRow(
         name=group.name,
@@ -119,7 +127,7 @@ def _group_row(queue: QueueState, group: Group) -> GroupRow:
         oldest_at=min((job.enqueued_at for job in jobs), default=None),
         last_claimed_at=max((claim.at for claim in group.last_claims.values()), default=None),
         pause=queue.pauses.get(group.name),
-        limited_by=explain.explain_group_limits(queue.options, len(group.running), queue.throttled_until(group.name)),
+        limited_by=explain.explain_group_limits(options, len(group.running), queue.throttled_until(group.name)),
     )
 
 
@@ -130,10 +138,11 @@ def explain_input(store: StoreState, queue: QueueState, job_id: int | None, grou
         group = job.group
     state = None if group is None else queue.groups.get(group)
     next_job = state.next_job.to_row() if state and state.next_job else None
-    running = sorted(state.running, key=lambda job: job.id)[: queue.options.max_running_per_group or 1] if state else []
+    options = queue.group_options(group)
+    running = sorted(state.running, key=lambda job: job.id)[: options.max_running_per_group or 1] if state else []
     return ExplainInput(
         now=store.now,
-        options=queue.options,
+        options=options,
         queue_pause=queue.pauses.get(None),
         group_pause=None if group is None else queue.pauses.get(group),
         job=next_job if job_id is None else job,
@@ -141,6 +150,7 @@ def explain_input(store: StoreState, queue: QueueState, job_id: int | None, grou
         running=tuple(map(Job.to_row, running)),
         limits=[limits.to_row(store, limit) for limit in queue.limits],
         group_starts_at=queue.throttled_until(group),
+        store_pause=store.pause,
     )
 
 
@@ -157,6 +167,8 @@ def stats(store: StoreState, queue: QueueState) -> StatsRow:
         oldest_ready_at=_oldest_ready_at(queue),
         next_due_at=next_due(store, queue).due_at,
         pause=queue.pauses.get(None),
+        paused_groups=min(len(queue.pauses) - queue.is_paused, rules.COUNT_LIMIT),
+        store_pause=store.pause,
         now=store.now,
         limits=[limits.to_row(store, limit) for limit in queue.limits],
     )

@@ -17,7 +17,7 @@ from typing import Any
 
 from rota.engines.memory.indexes import Heap, IdSet
 from rota.engines.memory.models import Batch, Category, Group, Job, KeyHolder, LastClaim, Limit, Resource, SortKey
-from rota.model import rows, rules
+from rota.model import rates, rows, rules
 from rota.model.checkpoints import NO_VALUE, STARTED, wakes_job
 from rota.model.rates import Rate
 
@@ -45,7 +45,7 @@ class QueueState:
 
     own_limit: Limit = field(default_factory=Limit)
     limits: list[Limit] = field(default_factory=list)
-    group_rate: Rate | None = None
+    overrides: dict[str, rows.Override] = field(default_factory=dict)
     group_full_at: Heap[str, int] = field(default_factory=Heap)
     """Each group's rate limiter state, which outlives the group."""
 
@@ -246,10 +246,21 @@ class QueueState:
         """Return how many more of a group's jobs may start now."""
         if group.parked or group.name in self.pauses:
             return 0
-        capacity = (self.options.max_running_per_group or sys.maxsize) - len(group.running)
-        if self.group_rate is None:
+        options = self.group_options(group.name)
+        capacity = (options.max_running_per_group or sys.maxsize) - len(group.running)
+        if options.rate_per_group is None:
             return capacity
-        return min(capacity, rules.available_starts(self.group_full_at.get(group.name, 0), self.group_rate, self.now))
+        full_at = self.group_full_at.get(group.name, 0)
+        return min(capacity, rules.available_starts(full_at, rates.load(options.rate_per_group), self.now))
+
+    def group_options(self, group: str | None) -> rows.QueueOptions:
+        """Return the queue's options with a group's override applied."""
+        return rules.apply_override(self.options, self.overrides[group]) if group in self.overrides else self.options
+
+    def group_rate(self, group: str) -> Rate | None:
+        """Return the rate limit that applies to a group."""
+        rate = self.group_options(group).rate_per_group
+        return None if rate is None else rates.load(rate)
 
     def _ready_heap(self, job: Job) -> Heap[Job, SortKey]:
         # A queue needs one heap. A transport filters by priority without sorting by it, so it needs one per priority.
@@ -302,20 +313,23 @@ class QueueState:
 
     def throttled_until(self, group: str | None) -> int | None:
         """Return when a group's rate limit allows its next claim, or `None` if it does now."""
-        if group is None or self.group_rate is None:
+        if group is None or (rate := self.group_rate(group)) is None:
             return None
-        starts_at = rules.next_start(self.group_full_at.get(group, 0), self.group_rate, self.now)
+        starts_at = rules.next_start(self.group_full_at.get(group, 0), rate, self.now)
         return starts_at if starts_at > self.now else None
 
     def clamp_rates(self) -> None:
         """Forgive the groups' debt beyond one burst, which a slower rate or a backward clock leaves behind."""
         for group in list(self.group_full_at):
-            if self.group_rate is None:
-                self.group_full_at.discard(group)
-            else:
-                full_at = rules.full_at(self.group_full_at.get(group, 0), self.group_rate, self.now)
-                self.group_full_at.push(group, full_at)
-            self.refresh(group)
+            self.clamp_rate(group)
+
+    def clamp_rate(self, group: str) -> None:
+        """Do that for one group, and re-evaluate whether it is blocked."""
+        if (rate := self.group_rate(group)) is None:
+            self.group_full_at.discard(group)
+        elif self.group_full_at.get(group, 0) > (latest := rules.max_full_at(rate, self.now)):
+            self.group_full_at.push(group, latest)
+        self.refresh(group)
 
     # Unique keys
 
@@ -375,6 +389,11 @@ class StoreState:
     metrics: dict[tuple[rows.Resolution, int], MetricInterval] = field(default_factory=dict)
     audit_log: deque[rows.AuditRow] = field(default_factory=lambda: deque(maxlen=rules.MAX_AUDIT_ENTRIES))
 
+    @property
+    def pause(self) -> rows.Pause | None:
+        """The pause of the whole store."""
+        return self.queue(rules.BINDINGS_QUEUE).pauses.get(None) if rules.BINDINGS_QUEUE in self.queues else None
+
     def next_id(self) -> int:
         """Return a new job ID, batch ID, claim token or schedule version."""
         self.last_id += 1
@@ -389,6 +408,6 @@ class StoreState:
         return queue
 
     def queues_in_use(self) -> list[QueueState]:
-        """Return the queues that have jobs, options or a pause, sorted by name."""
+        """Return the queues that have jobs, options, an override or a pause, sorted by name."""
         queues = map(self.queue, sorted(self.queues))
-        return [queue for queue in queues if queue.jobs or queue.explicit_options or queue.pauses]
+        return [queue for queue in queues if queue.jobs or queue.explicit_options or queue.overrides or queue.pauses]

@@ -7,6 +7,7 @@ round robin. `update_head` maintains this and must be called after any change to
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from rota.engines.sqlite import overrides
 from rota.engines.sqlite.database import MAX_INTEGER, Database, to_json
 from rota.engines.sqlite.rows import IDS, TIMERS, StoredQueue
 from rota.model import rules
@@ -82,7 +83,7 @@ def after_claim(db: Database, queue: StoredQueue, job_ids: list[int]) -> None:
         SELECT group_id, priority, claimed_at, token FROM rota_jobs WHERE id IN {IDS} RETURNING group_id""",
         ids=to_json(job_ids),
     )
-    if queue.options.max_running_per_group != 1:  # Otherwise they have no head until these jobs are settled.
+    if not queue.has_serial_groups:  # Otherwise they have no head until these jobs are settled.
         for group_id in group_ids:
             update_head(db, queue, group_id, max_expired=rules.CHUNK_SIZE)
 
@@ -102,8 +103,10 @@ def update_head(db: Database, queue: StoredQueue, group_id: int, max_expired: in
 
     Returns the number of expired jobs that were skipped.
     """
+    name = db.scalar("SELECT name FROM rota_groups WHERE id = :id", id=group_id) if queue.has_overrides else None
+    max_running = overrides.group_options(db, queue, name).max_running_per_group or 0
     skipped = 0
-    while row := db.first(SELECT_HEAD, group_id=group_id, max_running=queue.options.max_running_per_group or 0):
+    while row := db.first(SELECT_HEAD, group_id=group_id, max_running=max_running):
         head = _Head(*row)
         is_blocked = head.is_at_limit or head.is_paused
         if is_blocked or not rules.is_expired(head.expires_at, db.now) or skipped == max_expired:

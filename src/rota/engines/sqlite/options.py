@@ -5,12 +5,14 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any
 
-from rota.engines.sqlite import groups, limits
+from rota.engines.sqlite import groups, limits, overrides
 from rota.engines.sqlite.database import Database
 from rota.engines.sqlite.rows import StoredQueue
 from rota.model import rates, rules
+from rota.model.rows import Override
 
-UNKNOWN_QUEUE = (0, "{}")  # No row has this ID, so reads simply find nothing.
+SELECT_QUEUE = f"SELECT id, options, {overrides.HAS_OVERRIDES} FROM rota_queues WHERE name = :name"
+UNKNOWN_QUEUE = (0, "{}", False)  # No row has this ID, so reads simply find nothing.
 
 
 class QueueHandle:
@@ -19,7 +21,7 @@ class QueueHandle:
     def __init__(self, name: str, options: Mapping[str, Any] | None = None) -> None:
         self.name = name
         self._options = dict(options or {})
-        self._reconciled_row: tuple[int, str] | None = None
+        self._reconciled_row: tuple[int, str, bool] | None = None
 
     def open(self, db: Database) -> StoredQueue:
         """Return the queue for writing, creating it and storing this handle's options if necessary."""
@@ -46,11 +48,11 @@ def read_queue(db: Database, name: str) -> StoredQueue:
 
 
 @lru_cache(maxsize=1024)
-def parse_queue(name: str, queue_id: int, options_json: str) -> StoredQueue:
+def parse_queue(name: str, queue_id: int, options_json: str, has_overrides: bool) -> StoredQueue:
     """Parse a row of `rota_queues`."""
     options = rules.resolve_options(_without_defaults(json.loads(options_json)))
     group_rate = None if options.rate_per_group is None else rates.load(options.rate_per_group)
-    return StoredQueue(queue_id, name, options, rules.limit_keys(str(queue_id), options), group_rate)
+    return StoredQueue(queue_id, name, options, rules.limit_keys(str(queue_id), options), group_rate, has_overrides)
 
 
 def configure(db: Database, queue: StoredQueue, changes: dict[str, Any]) -> None:
@@ -63,7 +65,7 @@ def configure(db: Database, queue: StoredQueue, changes: dict[str, Any]) -> None
     if options == stored:
         return
     options_json = json.dumps(options, sort_keys=True)
-    updated = parse_queue(queue.name, queue.id, options_json)
+    updated = parse_queue(queue.name, queue.id, options_json, queue.has_overrides)
     error = rules.nonempty_queue_error(queue.name, stored, options)
     if error is not None and db.count("rota_jobs WHERE queue_id = :queue_id", 1, queue_id=queue.id):
         raise error
@@ -75,8 +77,18 @@ def configure(db: Database, queue: StoredQueue, changes: dict[str, Any]) -> None
         groups.apply_limit(db, updated)
 
 
-def _select(db: Database, name: str) -> tuple[int, str]:
-    return db.first("SELECT id, options FROM rota_queues WHERE name = :name", name=name) or UNKNOWN_QUEUE
+def configure_group(db: Database, queue: StoredQueue, group: str, changes: dict[str, Any]) -> None:
+    """Change a group's override and apply it to its jobs. `None` restores the queue's limit."""
+    (current,) = overrides.load(db, queue, group) or [Override(group)]
+    overrides.save(db, queue, current._replace(**changes))
+    updated = read_queue(db, queue.name)
+    limits.apply_override(db, updated, group)
+    if (group_id := groups.find_id(db, updated, group)) is not None:
+        groups.update_head(db, updated, group_id)
+
+
+def _select(db: Database, name: str) -> tuple[int, str, bool]:
+    return db.first(SELECT_QUEUE, name=name) or UNKNOWN_QUEUE
 
 
 def _without_defaults(options: dict[str, Any]) -> dict[str, Any]:

@@ -3,9 +3,13 @@
 from rota.engines.sqlite import groups
 from rota.engines.sqlite.database import Database
 from rota.engines.sqlite.rows import StoredQueue
+from rota.model import rules
 from rota.model.rows import Pause
 
 IN_EFFECT = "(until IS NULL OR until > :now)"
+_QUEUE_PAUSE = f"SELECT since, until, reason FROM rota_pauses WHERE group_name = '' AND {IN_EFFECT} AND queue_id ="
+_STORE_PAUSE = f"{_QUEUE_PAUSE} (SELECT id FROM rota_queues WHERE name = '{rules.BINDINGS_QUEUE}')"
+_BOTH_PAUSES = f"{_QUEUE_PAUSE} :queue_id UNION ALL {_STORE_PAUSE}"
 
 
 def get_pause(db: Database, queue: StoredQueue, group: str | None = None) -> Pause | None:
@@ -17,6 +21,18 @@ def get_pause(db: Database, queue: StoredQueue, group: str | None = None) -> Pau
         group=group or "",
     )
     return Pause(*row) if row else None
+
+
+def store_pause(db: Database) -> Pause | None:
+    """Return the pause of the whole store, if it is in effect."""
+    row = db.first(_STORE_PAUSE)
+    return Pause(*row) if row else None
+
+
+def blocking_pause(db: Database, queue: StoredQueue) -> Pause | None:
+    """Return the queue's pause or the store's, whichever ends last."""
+    rows = db.all(_BOTH_PAUSES, queue_id=queue.id)
+    return rules.longest_pause(map(Pause._make, rows)) if rows else None
 
 
 def set_pause(db: Database, queue: StoredQueue, group: str | None, pause: Pause | None) -> None:

@@ -1,12 +1,15 @@
-"""Read-only views of queues and groups: counts, due times, and the input for `explain`. All have bounded cost."""
+"""Read-only views of queues and groups: counts, due times, and the input for `explain`.
+
+All but `largest_groups` have bounded cost.
+"""
 
 from collections.abc import Sequence
 
-from rota.engines.sqlite import groups, limits
+from rota.engines.sqlite import groups, limits, overrides
 from rota.engines.sqlite.claim import DUE_TIMERS, DUE_TIMERS_EXCEPT_LEASES, claimable_priorities
 from rota.engines.sqlite.database import Database, to_json
 from rota.engines.sqlite.options import parse_queue
-from rota.engines.sqlite.pauses import IN_EFFECT, get_pause
+from rota.engines.sqlite.pauses import IN_EFFECT, blocking_pause, get_pause, store_pause
 from rota.engines.sqlite.rows import (
     CLAIMABLE_JOBS,
     EXPIRED_LEASES,
@@ -22,7 +25,7 @@ from rota.engines.sqlite.rows import (
     StoredQueue,
     get_job,
 )
-from rota.model import explain, rules
+from rota.model import explain, rates, rules
 from rota.model.rows import ExplainInput, GroupRow, JobRow, NextDue, OverviewRow, StatsRow
 
 TIMER_STAGES = "(SELECT 'active' AS name UNION ALL SELECT 'delayed' UNION ALL SELECT 'ready') AS stages"
@@ -32,12 +35,13 @@ GROUP_IN_STAGE = "rota_jobs WHERE group_id = :group_id AND stage ="
 PAUSED_GROUPS = f"rota_pauses WHERE queue_id = :queue_id AND group_name > :after AND {IN_EFFECT}"
 
 POLL = f"""
-    SELECT q.name, q.id, q.options,
+    SELECT q.name, q.id, q.options, q.has_overrides,
         EXISTS (SELECT 1 FROM rota_jobs INDEXED BY rota_jobs_claimable WHERE queue_id = q.id AND sequence IS NOT NULL),
         (SELECT min((
             SELECT min(valid_until) FROM rota_jobs INDEXED BY rota_jobs_timers
             WHERE queue_id = q.id AND stage = stages.name AND valid_until IS NOT NULL)) + 1 FROM {TIMER_STAGES})
-    FROM json_each(:names) AS wanted CROSS JOIN rota_queues AS q ON q.name = wanted.value
+    FROM json_each(:names) AS wanted
+    CROSS JOIN (SELECT *, {overrides.HAS_OVERRIDES} AS has_overrides FROM rota_queues) AS q ON q.name = wanted.value
     WHERE EXISTS (SELECT 1 FROM rota_jobs WHERE queue_id = q.id)"""
 
 # A group with ready jobs has a head that is claimable or has a timer, unless it is at its limit or paused. This leaves
@@ -72,13 +76,13 @@ COUNT_READY = f"""
 
 
 def queue_names(db: Database) -> list[str]:
-    """Return the sorted names of the queues that have jobs, options or a pause."""
+    """Return the sorted names of the queues that have jobs, options, an override or a pause."""
     return db.column(
-        f"""SELECT name FROM rota_queues AS q
-        WHERE options <> '{{}}'
-            OR EXISTS (SELECT 1 FROM rota_jobs WHERE queue_id = q.id)
-            OR EXISTS (SELECT 1 FROM rota_finished_jobs WHERE queue_id = q.id)
-            OR EXISTS (SELECT 1 FROM rota_pauses WHERE queue_id = q.id AND {IN_EFFECT})
+        f"""SELECT name FROM rota_queues
+        WHERE options <> '{{}}' OR {overrides.HAS_OVERRIDES}
+            OR EXISTS (SELECT 1 FROM rota_jobs WHERE queue_id = rota_queues.id)
+            OR EXISTS (SELECT 1 FROM rota_finished_jobs WHERE queue_id = rota_queues.id)
+            OR EXISTS (SELECT 1 FROM rota_pauses WHERE queue_id = rota_queues.id AND {IN_EFFECT})
         ORDER BY name"""
     )
 
@@ -86,8 +90,8 @@ def queue_names(db: Database) -> list[str]:
 def poll(db: Database, names: Sequence[str]) -> dict[str, NextDue]:
     """Return when each non-empty queue may have work for a claim."""
     due = {}
-    for name, queue_id, options, has_claimable, timer_at in db.all(POLL, names=to_json(list(names))):
-        queue = parse_queue(name, queue_id, options)
+    for name, *stored, has_claimable, timer_at in db.all(POLL, names=to_json(list(names))):
+        queue = parse_queue(name, *stored)
         due_at = _earliest(timer_at, _claimable_at(db, queue) if has_claimable else None)
         if limits.has_clock_moved_back(db, queue):
             due_at = db.now
@@ -98,8 +102,8 @@ def poll(db: Database, names: Sequence[str]) -> dict[str, NextDue]:
 
 
 def _claimable_at(db: Database, queue: StoredQueue) -> int | None:
-    """Return when the queue's pause and limits allow a claim, or `None` if that is not just a matter of time."""
-    if pause := get_pause(db, queue):
+    """Return when the pauses and the queue's limits allow a claim, or `None` if that is not just a matter of time."""
+    if pause := blocking_pause(db, queue):
         return pause.until
     usage = limits.usage(db, queue)
     if any(limit.max_running is not None and limit.running >= limit.max_running for limit in usage):
@@ -123,15 +127,15 @@ def _next_timer(db: Database, queue: StoredQueue) -> int | None:
 
 
 def _next_due(db: Database, queue: StoredQueue, timer_at: int | None, elapsed: int) -> NextDue:
-    pause = get_pause(db, queue)
+    pause = blocking_pause(db, queue)
     queue_limits = limits.load(db, queue.limit_keys)
-    rates = [(limit.full_at, limit.rate, limit.debt) for limit in queue_limits]
+    states = [(limit.full_at, limit.rate, limit.debt) for limit in queue_limits]
     return rules.next_due(
         db.now,
         pause.until if pause else timer_at,
         has_ready=pause is None and db.count(CLAIMABLE_JOBS, 1, queue_id=queue.id) > 0,
         group_starts_at=limits.next_group_start(db, queue),
-        starts_at=rules.next_allowed_start(rates, db.now, db.now - elapsed),
+        starts_at=rules.next_allowed_start(states, db.now, db.now - elapsed),
         has_running_limit=any(limit.max_running is not None for limit in queue_limits),
     )
 
@@ -161,6 +165,8 @@ def stats(db: Database, queue: StoredQueue) -> StatsRow:
         now=db.now,
         limits=limits.usage(db, queue),
         retrying=db.count(RETRYING_JOBS, rules.COUNT_LIMIT, queue_id=queue.id),
+        paused_groups=db.count(PAUSED_GROUPS, rules.COUNT_LIMIT, queue_id=queue.id, after=""),
+        store_pause=store_pause(db),
     )
 
 
@@ -243,8 +249,9 @@ def _room_in_group(db: Database, queue: StoredQueue, group_id: int, name: str) -
     """Return how many jobs a group's pause and limits allow to start now."""
     if get_pause(db, queue, name) or limits.group_start(db, queue, name):
         return 0
-    room = rules.COUNT_LIMIT if queue.group_rate is None else queue.group_rate.burst
-    if limit := queue.options.max_running_per_group:
+    options = overrides.group_options(db, queue, name)
+    room = rules.COUNT_LIMIT if options.rate_per_group is None else rates.load(options.rate_per_group).burst
+    if limit := options.max_running_per_group:
         room = min(
             room, limit - db.count(f"{GROUP_IN_STAGE} 'active' AND valid_until >= :now", limit, group_id=group_id)
         )
@@ -262,7 +269,19 @@ def list_groups(
     return [_describe_group(db, queue, name) for name in names]
 
 
+def largest_groups(db: Database, queue: StoredQueue, limit: int) -> list[GroupRow]:
+    """Return the groups with the most jobs that are due. This reads every grouped job, but blocks no writer."""
+    rows = db.all(
+        f"""SELECT name, (SELECT count(*) FROM rota_jobs WHERE group_id = g.id AND {IS_READY}) AS due
+        FROM rota_groups AS g WHERE queue_id = :queue_id ORDER BY due DESC, name LIMIT :limit""",
+        queue_id=queue.id,
+        limit=limit,
+    )
+    return [_describe_group(db, queue, name)._replace(due=due) for name, due in rows if due]
+
+
 def _describe_group(db: Database, queue: StoredQueue, name: str) -> GroupRow:
+    options = overrides.group_options(db, queue, name)
     jobs, priority, oldest_at, running, last_claimed_at = db.first(
         f"""SELECT count(*), max(priority), min(enqueued_at),
             (SELECT count(*) FROM {_first_in_group("active")} WHERE {HAS_VALID_LEASE}),
@@ -279,7 +298,7 @@ def _describe_group(db: Database, queue: StoredQueue, name: str) -> GroupRow:
         oldest_at=oldest_at,
         last_claimed_at=last_claimed_at,
         pause=get_pause(db, queue, name),
-        limited_by=explain.explain_group_limits(queue.options, running, limits.group_start(db, queue, name)),
+        limited_by=explain.explain_group_limits(options, running, limits.group_start(db, queue, name)),
     )
 
 
@@ -292,15 +311,16 @@ def explain_input(db: Database, queue: StoredQueue, job_id: int | None, group: s
     next_job = None if group_id is None else _next_in_group(db, queue, group_id)
     if job_id is None:
         job = next_job
+    options = overrides.group_options(db, queue, group)
     running = db.all(
         f"""SELECT {LIVE_ROW} FROM rota_jobs
         WHERE id IN (SELECT id FROM {_first_in_group("active")} WHERE {HAS_VALID_LEASE}) LIMIT :limit""",
         group_id=group_id,
-        limit=queue.options.max_running_per_group or 1,
+        limit=options.max_running_per_group or 1,
     )
     return ExplainInput(
         now=db.now,
-        options=queue.options,
+        options=options,
         queue_pause=get_pause(db, queue),
         group_pause=None if group is None else get_pause(db, queue, group),
         job=job,
@@ -308,6 +328,7 @@ def explain_input(db: Database, queue: StoredQueue, job_id: int | None, group: s
         running=tuple(JobRow(*row) for row in running),
         limits=limits.usage(db, queue),
         group_starts_at=limits.group_start(db, queue, group),
+        store_pause=store_pause(db),
     )
 
 

@@ -19,6 +19,12 @@ class StoredQueue(NamedTuple):
     options: QueueOptions
     limit_keys: list[str]
     group_rate: Rate | None
+    has_overrides: bool
+
+    @property
+    def has_serial_groups(self) -> bool:
+        """Whether every group runs one job at a time."""
+        return self.options.ordered or (self.options.max_running_per_group == 1 and not self.has_overrides)
 
 
 class LiveJob(NamedTuple):

@@ -22,9 +22,9 @@ def cap_counts(counts: Iterable[int]) -> tuple[tuple[int, int, int, int], tuple[
     return (pending, processing, done, dead), capped
 
 
-def summarize(name: str, stats: StatsRow, *, paused_groups: bool) -> OverviewRow:
+def summarize(name: str, stats: StatsRow) -> OverviewRow:
     """Derive a queue's overview, for engines whose full statistics are cheap."""
-    running, has_dead = stats.processing, stats.dead > 0
+    running, has_dead, paused_groups = stats.processing, stats.dead > 0, stats.paused_groups > 0
     return convert(stats, OverviewRow, name=name, running=running, has_dead=has_dead, has_paused_groups=paused_groups)
 
 

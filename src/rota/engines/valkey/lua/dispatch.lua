@@ -10,6 +10,7 @@ function dispatch(name, keys, args, is_read_only)
     now = request.now or db.server_time()
     context = {
         namespace = keys[1]:match('^[^{]*'),
+        is_cluster = #keys > 1,
         args = args,
         transaction = request.transaction,
         queues = {},

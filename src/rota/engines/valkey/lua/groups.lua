@@ -89,7 +89,7 @@ function groups.unregister(queue, job)
 end
 
 function groups.has_free_slot(queue, group)
-    return group.running < queue.config.max_running_per_group
+    return group.running < limits.group_max_running(queue, group)
 end
 
 -- Round robin

@@ -1,4 +1,7 @@
 -- Paused groups and queues. A pause is stored as {since, ends_at, reason} under the group's name.
+--
+-- The pause of the whole store is that of the internal queue. In a cluster, a partition cannot read the store's slot,
+-- so it has a copy in its "meta", which pauses.py keeps up to date.
 
 -- Stands for the whole queue. Group names are never empty.
 pauses.QUEUE = ''
@@ -11,10 +14,36 @@ function pauses.get(queue, name)
     return db.get_table(queue.keys.pauses, name)
 end
 
--- Returns a pause for records.decode_pause(), or false.
-function pauses.describe(queue, name)
-    local pause = pauses.get(queue, name)
+-- Returns the store's pause if it lasts beyond "time". No timer of this queue removes it when it ends.
+function pauses.of_store(queue, time)
+    local encoded, store_prefix = queue.store_pause, db.store_key('')
+    if not context.is_cluster or queue.keys.prefix:sub(1, #store_prefix) == store_prefix then
+        encoded = db.call('HGET', db.store_key('queue:rota.bindings:pauses'), pauses.QUEUE)
+    end
+    local pause = encoded and cmsgpack.unpack(encoded)
+    return pause and (pause.ends_at or NEVER) > time and pause
+end
+
+local function describe(pause)
     return pause and {pause.since, pause.ends_at or false, pause.reason or false}
+end
+
+-- These two return a pause for records.decode_pause(), or false.
+function pauses.describe(queue, name)
+    return describe(pauses.get(queue, name))
+end
+
+function pauses.describe_store(queue)
+    return describe(pauses.of_store(queue, now))
+end
+
+-- Request: pause? (an attachment)
+function api.copy_store_pause(queue, request)
+    if request.pause then
+        db.write('HSET', queue.keys.meta, 'store_pause', util.attachment(request.pause))
+    else
+        db.write('HDEL', queue.keys.meta, 'store_pause')
+    end
 end
 
 function pauses.set(queue, name, pause)

@@ -22,8 +22,8 @@ function queues.open(prefix)
         return context.queues[prefix]
     end
     local keys = setmetatable({prefix = prefix}, KEY_NAMES)
-    local format, config, next_timer_at, has_waiters =
-        unpack(db.call('HMGET', keys.meta, 'format', 'config', 'next_timer_at', 'has_waiters'))
+    local format, config, next_timer_at, has_waiters, override_interval, store_pause = unpack(db.call(
+        'HMGET', keys.meta, 'format', 'config', 'next_timer_at', 'has_waiters', 'override_interval', 'store_pause'))
     if format and format ~= FORMAT_VERSION then
         error({err = 'FORMAT the queue has storage format ' .. format .. ', expected ' .. FORMAT_VERSION})
     end
@@ -33,6 +33,8 @@ function queues.open(prefix)
         config = config and cjson.decode(config) or DEFAULT_CONFIG,
         next_timer_at = tonumber(next_timer_at) or NEVER,
         has_waiters = has_waiters ~= false,
+        override_interval = tonumber(override_interval),    -- see limits.lua
+        store_pause = store_pause,                          -- see pauses.lua
         jobs = {},
         groups = {},
     }
@@ -101,4 +103,10 @@ function queues.wake_idle_workers(queue)
         queues.wake_workers(queue)
     end
     queue.has_checked_waiters = true
+end
+
+function api.wake_workers(queue)
+    if queue.exists then
+        queues.wake_workers(queue)
+    end
 end

@@ -101,10 +101,10 @@ local function run_handler(queue, member)
     HANDLERS[kind](queue, subject)
 end
 
--- Returns whether a group is throttled for longer than its rate explains, which means that the clock went back.
+-- Returns whether a group is throttled for longer than any rate explains, which means that the clock went back.
 function timers.has_stale_throttle(queue)
-    local rate = queue.config.group_rate
-    return rate and db.call('ZCOUNT', queue.keys.throttled, now + rate.interval + 1, '+inf') > 0
+    local interval = limits.longest_group_interval(queue)
+    return interval and db.call('ZCOUNT', queue.keys.throttled, now + interval + 1, '+inf') > 0
 end
 
 -- Runs up to CHUNK_SIZE due timers, and returns whether more may be due.
@@ -127,7 +127,7 @@ function timers.run(queue)
     run(keys.timers, '-inf', now, run_handler)
     run(keys.throttled, '-inf', now, offer_head)
     if has_stale_throttle then
-        run(keys.throttled, now + queue.config.group_rate.interval + 1, '+inf', offer_head)
+        run(keys.throttled, now + limits.longest_group_interval(queue) + 1, '+inf', offer_head)
     end
     run(keys.leases, '-inf', now - 1, expire_lease)
     run(keys.delayed, '-inf', now, end_delay)

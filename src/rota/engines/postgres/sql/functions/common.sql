@@ -18,13 +18,19 @@ CREATE OR REPLACE FUNCTION _queue_options(p_queue text) RETURNS queues LANGUAGE 
 BEGIN
     RETURN coalesce(
         (SELECT q FROM queues q WHERE name = p_queue),
-        ROW(p_queue, '{}', false, false, false, {DEFAULT_ATTEMPTS}, NULL, NULL, NULL, NULL)::queues);
+        ROW(p_queue, '{}', false, false, false, {DEFAULT_ATTEMPTS}, NULL, NULL, NULL, NULL, false, NULL)::queues);
 END $$;
 
 -- The pause in effect for a group, or for the whole queue if p_group is empty.
 CREATE OR REPLACE FUNCTION _active_pause(p_now bigint, p_queue text, p_group text) RETURNS SETOF pauses
 LANGUAGE sql STABLE AS $$
     SELECT * FROM pauses WHERE queue = p_queue AND "group" = p_group AND (until IS NULL OR until > p_now)
+$$;
+
+-- The pauses that stop a whole queue: its own, and the store's.
+CREATE OR REPLACE FUNCTION _blocking_pauses(p_now bigint, p_queue text) RETURNS SETOF pauses LANGUAGE sql STABLE AS $$
+    SELECT * FROM pauses
+    WHERE queue IN (p_queue, {BINDINGS_QUEUE}) AND "group" = '' AND (until IS NULL OR until > p_now)
 $$;
 
 -- Sort keys

@@ -26,7 +26,7 @@ RETURNS TABLE (o_group_key text, o_queue text, o_group text, o_full_at bigint) L
 BEGIN
     RETURN QUERY
     SELECT g.group_key, g.queue, _group_name(g.group_key), state.rate_full_at
-    FROM groups g, _current_group_state(_queue_options(g.queue), g.group_key) state
+    FROM groups g, _current_group_state(_group_options(_queue_options(g.queue), g.group_key), g.group_key) state
     WHERE g.group_key > p_after AND state.rate_full_at > greatest(clock(p_now) - {MAX_LATENESS}, 0)
     ORDER BY g.group_key LIMIT p_limit;
 END $$;

@@ -69,7 +69,7 @@ BEGIN
             FROM jobs j WHERE group_key = key AND stage = 'blocked' AND sort_key >= blocked_from
             ORDER BY sort_key LIMIT 1
         ) job ON true
-        WHERE NOT EXISTS (SELECT FROM _active_pause(p_now, p_queue, ''))
+        WHERE NOT EXISTS (SELECT FROM _blocking_pauses(p_now, p_queue))
         ORDER BY head_order) successor;
 END $$;
 
@@ -86,7 +86,7 @@ DECLARE
     v_options {schema}.queues := _queue_options(p_queue);
     v_count integer := cardinality(p_ids);
     v_may_hand_over boolean := v_options.ordered AND NOT v_options.transport AND v_options.limit_keys IS NULL
-        AND v_options.group_rate_interval IS NULL AND v_count <= p_n + p_prefetch AND p_groups IS NOT NULL;
+        AND _longest_group_interval(v_options) IS NULL AND v_count <= p_n + p_prefetch AND p_groups IS NOT NULL;
     v_plan pg_catalog.record;
     v_deleted pg_catalog.record;
     v_acked pg_catalog.record;

@@ -122,7 +122,8 @@ LANGUAGE sql STABLE AS $$
     LIMIT {CHUNK_SIZE}
 $$;
 
--- Folds rows of dirty_groups, oldest first, into a group's state.
+-- Folds rows of dirty_groups, oldest first, into a group's state. Here and in the next three functions, p_options are
+-- the group's own (_group_options).
 CREATE OR REPLACE FUNCTION _apply_changes(p_options queues, p_state groups, p_changes dirty_groups[]) RETURNS groups
 LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
@@ -204,35 +205,39 @@ LANGUAGE plpgsql STABLE AS $$
 DECLARE
     v_ranges {schema}.key_range[] := ARRAY(SELECT r FROM _ranges(p_options.name, 'blocked', 'running', 'parked') r);
     v_group pg_catalog.record;
+    v_options {schema}.queues;
     v_state {schema}.groups;
     v_plan {schema}.group_plan;
     v_plans {schema}.group_plan[];
 BEGIN
     FOR v_group IN
         SELECT * FROM (
-            SELECT group_key, state_row, _apply_changes(p_options, stored.state, changes) AS state
-            FROM (SELECT group_key, array_agg(change ORDER BY sort_key) AS changes
+            SELECT group_key, state_row, options, _apply_changes(options, stored.state, changes) AS state
+            FROM (
+                SELECT group_key, _group_options(p_options, group_key) AS options,
+                    array_agg(change ORDER BY sort_key) AS changes
                 FROM unnest(p_changes) change GROUP BY group_key) dirty
             LEFT JOIN LATERAL (SELECT ctid AS state_row, g AS state FROM groups g
                 WHERE g.group_key = dirty.group_key ORDER BY version DESC LIMIT 1) stored ON true
             OFFSET 0) changed
-        CROSS JOIN _inspect_group(p_options, group_key, state, v_ranges)
-        LEFT JOIN _head_position(p_now, p_options, state, next_row) ON true
+        CROSS JOIN _inspect_group(options, group_key, state, v_ranges)
+        LEFT JOIN _head_position(p_now, options, state, next_row) ON true
     LOOP
+        v_options := v_group.options;
         v_state := v_group.state;
         v_state.group_key := v_group.group_key;
         v_state.sort_key := NULL;
         v_state.blocked_from := coalesce(v_group.next_order, v_state.blocked_from);
         -- Caps the wait after the rate was raised or the clock went back.
         v_state.rate_full_at := least(coalesce(v_state.rate_full_at, 0),
-            coalesce(p_now + p_options.group_rate_burst * p_options.group_rate_interval, 0));
+            coalesce(p_now + v_options.group_rate_burst * v_options.group_rate_interval, 0));
 
         v_plan := NULL;
         v_plan.demote_row := v_group.head_row;
         IF v_group.next_row IS NULL AND v_state.size = 0 THEN
             -- The row stays for a while, because looking up a deleted row would walk all of its dead versions.
             v_state.sort_key := sort_key(0, greatest(p_now, v_state.rate_full_at) + {MINUTE}, 0);
-        ELSIF v_group.new_stage IS NOT NULL AND v_group.running IS DISTINCT FROM p_options.max_running_per_group THEN
+        ELSIF v_group.new_stage IS NOT NULL AND v_group.running IS DISTINCT FROM v_options.max_running_per_group THEN
             v_plan.demote_row := nullif(v_group.head_row, v_group.next_row);
             IF (v_group.new_stage, v_group.new_key) <> (v_group.old_stage, v_group.old_key) THEN
                 v_plan.promote_row := v_group.next_row;
