@@ -12,6 +12,7 @@
 | `deadline:KEY`     | When the signal or sleep `KEY` times out                                         |
 | `children:NAME`    | The `Children` that a gather has enqueued                                        |
 | `settled:NAME:N`   | `NO_VALUE`, signalled when that gather's batch number `N` finishes               |
+| `redriven:NAME:N`  | `NO_VALUE`, signalled when redriven children of that gather finish once more     |
 | `gather:NAME`      | A `ChildOutcome` for each child                                                  |
 | `failed:KEY`       | The `StepError` or `ChildOutcome`s of `KEY`, once the workflow has acted on them |
 | `caught:N:KEY`     | The `StepError` of `KEY`, if the workflow caught it and then had to be retried   |
@@ -27,9 +28,9 @@
 | `call-ack`         | `NO_VALUE`, once a task that the job called as a function has acked              |
 | `waiting`          | The checkpoint that the job last waited for. The engine writes this.             |
 
-A job that only waits for a time names a checkpoint that is never written: `interval:NAME` between the rounds of a loop,
-or `redriven:NAME:N` while it polls a redriven child. A signal or sleep that raises `Cancelled` stores `CANCELLED` as
-its value, and one that is sent after a cancel request starts with `LATE`.
+A job that only waits for a time names a checkpoint that is never written: `interval:NAME` between the rounds of a loop.
+A signal or sleep that raises `Cancelled` stores `CANCELLED` as its value, and one that is sent after a cancel request
+starts with `LATE`.
 
 Application data is encoded with the store's codec. The structures around it are JSON arrays. The value or
 failure of a step may follow a line with the digest of its arguments, unless the store has a custom codec.
@@ -63,6 +64,8 @@ MAX_BYTES = 16 * 1024 * 1024
 """How much a job's steps may store, and how full a large signal may leave the job."""
 MAX_CLAIMED_NAMES, MAX_CLAIMED_BYTES = 100, 16 * 1024
 """How many checkpoints a claim returns with a job, and their values' total size. A worker may prefetch many jobs."""
+FAILURE_IS_STORED = "The workflow has acted on this failure, so a redrive keeps it"
+"""Part of the error of a job that a plain redrive cannot help. Operators' tools look for this text."""
 _DIGEST_PREFIX = "#arguments "
 
 
@@ -139,6 +142,11 @@ def parent_of(headers: Mapping[str, str]) -> Parent | None:
         case [position, job_id, queue] if position.isdecimal() and job_id.isdecimal():
             return Parent(queue, int(job_id), int(position))
     return None
+
+
+def wake_key(gather: str, index: int, redrive: int | None = None) -> str:
+    """Return the checkpoint that the callback of a gather's batch signals."""
+    return f"settled:{gather}:{index}" if redrive is None else f"redriven:{gather}:{redrive}"
 
 
 def describe_kept(count: int) -> str:

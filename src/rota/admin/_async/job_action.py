@@ -77,7 +77,7 @@ class JobAction(Action):
                 plan.scope.jobs.setdefault((queue.name, job.state), []).append(job.id)
                 plan.scope.last_death = max(plan.scope.last_death, died_at(job))
                 plan.breakdown.add(job, now)
-            if self.reach:
+            if self.reach in ("delete", "cancel"):
                 unfinished = [job for job in jobs if job.state != "done" and job.batch is not None]
                 children_of_others = await workflows.needed_children(store.session, jobs)
                 effects["children"] += len(children_of_others)

@@ -3,8 +3,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from itertools import groupby
+from typing import Any
 
 from rota.admin._sync import selecting
 from rota.admin._sync.job_action import JobAction
@@ -39,6 +40,10 @@ class Redrive(JobAction):
     def requirement(self) -> str:
         return "not in the dead-letter queue"
 
+    @property
+    def reach(self) -> selecting.Reach:
+        return "redrive"
+
     def summarize(self, jobs: str) -> str:
         return f"retry {jobs} in {describe_place(self.selection.queue, self.selection.where.group)}"
 
@@ -69,27 +74,46 @@ class Redrive(JobAction):
                 total.count + result.count,
                 total.paused_groups + result.paused_groups,
                 total.keys_taken + result.keys_taken,
+                total.children + result.children,
             )
             for group in result.paused_groups if self.resume and not dry_run else ():
                 queue.resume(group)
-            advice += self._advise(name, result)
+            advice += advise_redrive(name, result, is_resumed=self.resume)
+        # A selected job that went along with its parent in another queue is requeued all the same.
+        ids = sorted(set(total.children).intersection(plan.scope.ids()).union(total.ids))
+        total = replace(total, ids=ids, count=len(ids), children=sorted(set(total.children).difference(ids)))
+        for name in sorted({name for along in plan.descendants.values() for name, _ in along} - {*plan.scope.queues}):
+            if store.queue(name).groups(paused=True, limit=1):
+                text = f"paused groups of queue {name!r} may hold back child jobs"
+                advice.append(Advice(text, "see", Command("groups", name, paused=True)))
         message = f"{'Would requeue' if dry_run else 'Requeued'} {pluralize(total.count, 'dead job')}"
         message += f" at {self.rate}." if self.rate else "."
         if self.resume and total.paused_groups:
             message += f" {'Would resume' if dry_run else 'Resumed'} {pluralize(len(total.paused_groups), 'group')}."
-        return self.outcome(plan, total.ids, message, total, advice=advice)
+        if total.children:
+            children = pluralize(len(total.children), "child job")
+            message += f" Would also requeue {children}." if dry_run else f" Also requeued {children}."
+        outcome = self.outcome(plan, total.ids, message, redrive_document(total), advice=advice)
+        return replace(outcome, descendants=total.children)
 
-    def _advise(self, queue: str, result: RedriveResult) -> list[Advice]:
-        advice = []
-        if count := result.keys_taken:
-            advice.append(Advice(f"{pluralize(count, 'job')} will run without a unique key, because it is taken"))
-        if result.paused_groups and not self.resume:
-            first, *others = result.paused_groups
-            advice.append(Advice(f"group {first!r} is paused", "run", Command("resume", queue, group=first)))
-            if others:
-                text = f"{pluralize(len(others), 'more group')} must be resumed too"
-                advice.append(Advice(text, "see", Command("groups", queue, paused=True)))
-        return advice
+
+def advise_redrive(queue: str, result: RedriveResult, *, is_resumed: bool) -> list[Advice]:
+    """Return what an operator must know or do for redriven jobs to run."""
+    advice = []
+    if count := result.keys_taken:
+        advice.append(Advice(f"{pluralize(count, 'job')} will run without a unique key, because it is taken"))
+    if result.paused_groups and not is_resumed:
+        first, *others = result.paused_groups
+        advice.append(Advice(f"group {first!r} is paused", "run", Command("resume", queue, group=first)))
+        if others:
+            text = f"{pluralize(len(others), 'more group')} must be resumed too"
+            advice.append(Advice(text, "see", Command("groups", queue, paused=True)))
+    return advice
+
+
+def redrive_document(result: RedriveResult) -> dict[str, Any]:
+    """Return the document for `--json`, which as for other commands covers only the selected jobs."""
+    return {name: value for name, value in asdict(result).items() if name != "children"}
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Literal
 
-from rota.client._sync import cancellation, paging, runtime, workflows
+from rota.client._sync import cancellation, paging, redrives, runtime, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.client.open_store import OpenStore
 from rota.client.selection import Selection
@@ -20,7 +20,7 @@ _SAMPLE_SIZE = 200
 _MAX_SAMPLES = 50
 _MAX_LOOKUPS = 10
 
-Reach = Literal["delete", "cancel"]
+Reach = Literal["delete", "cancel", "redrive"]
 """How a change is passed on to a workflow's descendants."""
 
 
@@ -92,6 +92,8 @@ def _batches(queue: BoundQueue, ids: list[int], reach: Reach) -> list[tuple[int,
     live = {"pending", "processing"}
     if reach == "cancel":
         return [(parent, batch, live) for parent, batch in cancellation.open_gathers(queue, ids)]
+    if reach == "redrive":
+        return [(parent, batch, {"dead"}) for parent, batch in redrives.open_batches(queue, ids)]
     # This follows `workflows.clean_up`, which does the deleting.
     engine = queue.session.engine
     gathers = runtime.call(engine, queue.engine.checkpoints, ids, "children:")

@@ -18,6 +18,7 @@ SECTIONS = {
         "explain": "jobs",
         "run-now": "jobs",
         "cancel": "jobs",
+        "update": "update",
         "workflows": "workflows",
         "signal": "jobs",
         "batches": "batches",

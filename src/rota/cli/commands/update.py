@@ -1,0 +1,102 @@
+"""`rota update`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache
+from typing import Any
+
+import click
+
+from rota.admin._sync.updates import Update
+from rota.admin.assignments import Assignments, Signature
+from rota.cli import actions, apps, options, output
+from rota.cli.context import CliContext
+from rota.cli.errors import CommandError
+from rota.client.changes import Changes
+from rota.serialization.arguments import TypedIn, parse_assignment
+
+
+@options.command()
+@options.selection("[QUEUE] [ID]...")
+@options.job_filters
+@click.option(
+    "--set",
+    "values",
+    type=parse_assignment,
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=options.by_name,
+    help="Give an argument this value, as JSON or text. Repeatable.",
+)
+@click.option("--priority", type=int, metavar="N", help="The new priority. Higher ones run first.")
+@click.option("--run-at", type=options.future_time, metavar="TIME", help="The new ready time, such as 2h (from now).")
+@click.option("--max-attempts", type=options.count, metavar="N", help="The new maximum number of attempts.")
+@click.option("--move-to", metavar="QUEUE", help="Move the jobs to this queue.")
+@options.dry_run
+@options.yes
+@options.common
+def update(
+    ctx: CliContext,
+    targets: tuple[str, ...],
+    queue: str | None,
+    values: dict[str, TypedIn] | None,
+    priority: int | None,
+    run_at: float | None,
+    max_attempts: int | None,
+    move_to: str | None,
+    dry_run: bool,
+    yes: bool,
+    **filters: Any,
+) -> None:
+    """Change pending and dead jobs, or move them to another queue.
+
+    A job keeps its ID, unique key, place in an ordered group, batch and parent. A dead one stays dead until you redrive
+    it. One that a worker claims in the meantime is left alone.
+
+    With --app, new arguments are checked against the task, and stored with the app's codec. Without it, --set can only
+    replace arguments that a job already has.
+
+    --move-to leaves out workflows and their children, batches, jobs whose unique key is held in that queue, and
+    ordered groups that cannot move whole.
+
+    \b
+      rota update 42 --set currency=EUR --app shop
+      rota update mail --name send_receipt --arg currency=EURO --set currency=EUR
+      rota update mail --group acme --move-to bulk
+    """
+    queue, ids = ctx.select(targets, queue)
+    if not actions.is_filtered(ids, filters) and not ids and queue is None:
+        raise click.UsageError("expected at least one job ID, a queue or a filter")
+    actions.check_state(filters["state"], "pending", "scheduled", "retrying", "dead")
+    edit = None if values is None else Assignments(values, _signature_finder(ctx))
+    changes = Changes.of(edit, priority, run_at, max_attempts, move_to)
+    if changes.is_empty:
+        raise click.UsageError("expected at least one of --set, --priority, --run-at, --max-attempts and --move-to")
+    selection = actions.select(ctx, queue, ids, filters, states=() if ids or filters["state"] else ("pending", "dead"))
+    action, ask = Update(selection, changes), not ids and not yes
+    if dry_run:
+        actions.execute(ctx, action, ids, ask=ask, dry_run=True)
+        return
+    outcome = actions.run(ctx, action, ask=ask)
+    actions.report(ctx, outcome, ids)
+    if outcome.skipped and not outcome.is_change:
+        raise CommandError("every job that matched was left alone")
+
+
+def _signature_finder(ctx: CliContext) -> Callable[[str | None], Signature | None]:
+    if ctx.selected_app is None:
+        return lambda name: None
+    ctx.address  # noqa: B018 (conflicting store options are reported first)
+    app = apps.load_app(ctx.selected_app)
+    apps.import_tasks(app, ctx.selected_app)
+
+    @cache
+    def find(name: str | None) -> Signature | None:
+        if task := apps.registry(app).find(name):
+            return task.signature
+        if name is not None:
+            output.warn(f"found no @app.task {name!r} in {ctx.selected_app}, so its arguments are not checked.")
+        return None
+
+    return find

@@ -1,0 +1,209 @@
+"""Updating stored jobs, and moving them to another queue."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+import rota
+from conformance.suite.fixtures import claimed, drain
+from rota import JobFilter, JobSpec
+from rota.engines.protocol import Engine
+from rota.model import rules
+from rota.model.rows import ClaimRequest, JobUpdate, OutputRow, Settlement
+from rota.testing.clock import ManualClock
+
+EVERY_JOB = JobFilter()
+
+
+def test_update_changes_only_what_it_is_given(queue: Any, clock: ManualClock) -> None:
+    """Contract: Q17."""
+    dead = queue.enqueue({"n": 1}, unique_key="d", headers={"trace": "1"}, name="send")
+    assert queue.claim_one().fail("broken")
+    batch = queue.start_batch([JobSpec({"n": 2}, group="a", unique_key="k")], then=JobSpec("end"))
+    before = queue.jobs()
+    clock.advance(1)
+    changes = {"payload": lambda old: {"n": old["n"] * 10}, "priority": 4, "max_attempts": math.inf}
+
+    preview = queue.update(where=EVERY_JOB, dry_run=True, **changes)
+    assert queue.jobs() == before
+    result = queue.update(where=EVERY_JOB, **changes)
+
+    assert preview == result
+    assert (result.ids, result.count, result.skipped) == ([job.id for job in before], 2, {})
+    assert queue.jobs() == [
+        replace(job, payload={"n": job.payload["n"] * 10}, priority=4, max_attempts=None) for job in before
+    ]
+    assert queue.find_key("k") == before[1].id
+    assert batch.stats().open == 1
+    queue.redrive([dead])
+    assert drain(queue) == [{"n": 20}, {"n": 10}, "end"]
+
+
+def test_update_repositions_a_job_except_in_its_ordered_group(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Contract: Q17."""
+    ordered = store.queue("ordered", ordered=True)
+    for each in queue, ordered:
+        first, _, last = each.enqueue_many([JobSpec(name, group="a") for name in "abc"])
+        each.update([last], priority=9)
+        each.update([first], run_at=1010)
+
+    assert (drain(queue), drain(ordered)) == (["c", "b"], [])
+    clock.advance(10)
+    assert (drain(queue), drain(ordered)) == (["a"], ["a", "b", "c"])
+
+
+@pytest.mark.parametrize("event", ["claim", "retry", "release", "update", "cancel"])
+def test_update_leaves_a_job_that_has_changed_since_it_was_read(queue: Any, engine: Engine, event: str) -> None:
+    """Contract: Q17."""
+    ids = queue.enqueue_many(["touched", "quiet"])
+    handle = engine.queue("mail", {})
+    read = [handle.get(job_id) for job_id in ids]
+    if event == "update":
+        queue.update(ids[:1], payload="other")
+    elif event == "cancel":
+        queue.cancel(ids[0])
+    elif (job := queue.claim_one()) and event != "claim":
+        assert job.retry(delay=0) if event == "retry" else job.release()
+    touched = queue.get_job(ids[0])
+
+    assert handle.update([JobUpdate(row, '"new"', 0, row.run_at, 3) for row in read]) == ids[1:]
+
+    assert queue.get_job(ids[0]) == touched
+    assert queue.get_job(ids[1]).payload == "new"
+
+
+def test_update_says_why_it_leaves_jobs_alone(queue: Any) -> None:
+    """Contract: Q17."""
+    ids = queue.enqueue_many([JobSpec(n, keep_done=60) for n in range(4)] + [JobSpec(4, expires=50)])
+    done, dead, retrying, _ = queue.claim_batch("worker", 4)
+    assert (done.ack(), dead.fail("broken"), retrying.retry(delay=5)) == (True, True, True)
+
+    result = queue.update([*ids, ids[-1] + 10**6], run_at=1050, max_attempts=1)
+
+    assert result.ids == []
+    assert [reason.split(",")[0] for reason in result.skipped.values()] == [
+        "done",
+        "dead",
+        "would have no attempts left",
+        "running",
+        "would expire before that time",
+        "not pending or dead",
+    ]
+
+
+def test_update_never_replaces_a_payload_that_it_cannot_decode(store: Any, queue: Any) -> None:
+    """Contract: Q17."""
+
+    class Reversed:
+        def encode(self, obj: Any) -> str:
+            return "!" + rota.JsonCodec().encode(obj)[::-1]
+
+        def decode(self, text: str) -> Any:
+            return rota.JsonCodec().decode(text[:0:-1])
+
+    secret = store.queue("mail", codec=Reversed())
+    ids = [queue.enqueue("plain"), secret.enqueue({"card": 1}), queue.enqueue("plain")]
+
+    with pytest.raises(rota.PayloadError, match=f"job {ids[1]}"):
+        queue.update(ids, payload="new")
+    assert secret.update(ids[1:2], payload={"card": 2}).count == 1
+    assert queue.update(ids, priority=1).count == 3
+
+    assert [queue.get_job(ids[0]).payload, secret.get_job(ids[1]).payload] == ["plain", {"card": 2}]
+
+
+def test_update_changes_only_the_payloads_of_a_transport(store: Any, transport: Any) -> None:
+    """Contract: Q17, Q18."""
+    transport.publish("a", {"n": 1})
+    events = store.queue("events")
+
+    for changes in {"priority": 1}, {"run_at": 1010}, {"move_to": "mail"}:
+        with pytest.raises(ValueError, match="is a transport"):
+            events.update(where=EVERY_JOB, **changes)
+    assert events.update(where=EVERY_JOB, payload=lambda old: {"n": old["n"] + 1}).count == 1
+
+    assert claimed(events) == [{"n": 2}]
+
+
+def test_moved_job_keeps_its_id_history_key_and_output(store: Any, queue: Any, engine: Engine) -> None:
+    """Contract: Q18."""
+    target, handle = store.queue("bulk"), engine.queue("mail", {})
+    ids = queue.enqueue_many([JobSpec(name, group="a", unique_key=name, unique_for=60) for name in ("dead", "retry")])
+    dead, retry = handle.claim(ClaimRequest("worker", 2)).claims
+    name = f"{rules.OUTPUT_PREFIX}kept"
+    handle.save_output([OutputRow(retry, name, "line")])
+    handle.settle([Settlement(dead, "fail", error="broken"), Settlement(retry, "retry", 0, "flaky")])
+    before = queue.jobs()
+
+    assert queue.update(where=EVERY_JOB, move_to="bulk").ids == ids
+
+    assert target.jobs() == [replace(job, queue="bulk") for job in before]
+    assert (queue.jobs(), queue.groups(), queue.find_key("dead"), queue.find_key("retry")) == ([], [], None, None)
+    assert [target.enqueue("again", unique_key=key) for key in ("dead", "retry")] == ids
+    assert engine.queue("bulk", {}).checkpoint_values(ids[1], [name]) == ["line"]
+    assert handle.checkpoint_values(ids[1], [name]) == [None]
+    assert drain(target) == ["retry"]
+
+
+def test_move_leaves_out_what_it_would_break(store: Any, queue: Any) -> None:
+    """Contract: Q18."""
+    queue.start_batch([], then=JobSpec("callback"))
+    queue.start_batch(["member"], then=JobSpec("later"))
+    queue.signal(queue.enqueue("workflow"), "go", True)
+    queue.enqueue("held", unique_key="k")
+    store.queue("bulk").enqueue("holder", unique_key="k")
+    free = queue.enqueue("free")
+
+    result = queue.update(where=EVERY_JOB, move_to="bulk")
+
+    assert result.ids == [free]
+    assert {queue.get_job(job_id).payload: why.split(",")[0] for job_id, why in result.skipped.items()} == {
+        "callback": "a batch's callback",
+        "member": "a batch's member",
+        "workflow": "a workflow",
+        "held": "its unique key is held in queue 'bulk'",
+    }
+
+
+def test_ordered_group_moves_whole_or_not_at_all(store: Any) -> None:
+    """Contract: Q18."""
+    source, target = store.queue("old", ordered=True), store.queue("new", ordered=True)
+    ids = source.enqueue_many([JobSpec(f"{group}{n}", group=group) for group in "rpw" for n in (1, 2)])
+    target.enqueue("w3", group="w")
+    assert source.claim_one().payload == "r1"
+
+    unordered = source.update(where=EVERY_JOB, move_to="plain")
+    result = source.update([*ids[1:3], *ids[4:]], move_to="new")
+
+    assert set(unordered.skipped.values()) == {"part of an ordered group, and queue 'plain' is not ordered"}
+    assert result.skipped == {
+        ids[1]: "part of an ordered group that has a running job",
+        ids[2]: "part of an ordered group, of which other jobs would stay",
+    }
+    assert drain(target) == ["w1", "w2", "w3"]
+
+
+@pytest.mark.long
+def test_ordered_group_beyond_a_chunk_moves_in_order(sync_store: rota.Store) -> None:
+    """Contract: Q18."""
+    source, target = sync_store.queue("old", ordered=True), sync_store.queue("new", ordered=True)
+    target.pause()
+    ids = source.enqueue_many([JobSpec(n, group="ab"[n % 3 == 0]) for n in range(2 * rules.CHUNK_SIZE)])
+
+    assert source.update(where=EVERY_JOB, move_to="new").ids == ids
+
+    target.resume()
+    assert sorted(claimed(target)) == [0, 1]
+
+
+def test_move_refuses_partitioned_queues(store: Any, queue: Any) -> None:
+    """Contract: Q18."""
+    wide = store.queue("wide", partitions=2)
+    for source, name in (wide, "mail"), (queue, "wide"):
+        job_id = source.enqueue(1)
+        with pytest.raises(ValueError, match="another shard"):
+            source.update([job_id], move_to=name)
