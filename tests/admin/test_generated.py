@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Callable
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 import pytest
@@ -70,7 +71,11 @@ class World:
     def _enqueue(self) -> None:
         pick = self.rng.choice
         options = {"name": pick("xy"), "group": pick([None, "g", "h"]), "delay": pick([0, 0, 0, HOUR])}
-        self.store.queue(pick(QUEUES)).enqueue(1, keep_done=HOUR, max_attempts=9, **options)
+        options |= {"headers": pick([None, {"via": "api"}, {"via": "web"}]), "unique_key": pick([None, None, "k"])}
+        self.clock.advance(0.001)
+        self.store.queue(pick(QUEUES)).enqueue(
+            {"n": pick([1, 1, "1", 2, True])}, keep_done=HOUR, max_attempts=9, **options
+        )
 
     def _claim(self) -> None:
         self.running += self.store.queue(self.rng.choice(QUEUES)).claim_batch("w", 2, visibility=HOUR)
@@ -103,7 +108,7 @@ def random_case(world: World, jobs: Jobs) -> Case:
     def selects(job: JobRecord) -> bool:
         return all(rule(job) for rule in rules)
 
-    if action == "cancel" or rng.random() < 0.2:
+    if rng.random() < (0.5 if action == "cancel" else 0.2):
         # Cancelling a workflow need not change its record, so `test_actions.py` covers that.
         known = [job.id for job in jobs.values() if action != "cancel" or job.name != "parent"]
         ids = rng.sample([*known, 10**9], min(len(known) + 1, 9))
@@ -112,6 +117,7 @@ def random_case(world: World, jobs: Jobs) -> Case:
         return Case(Request(command, action, {"queue": queue, "id": ids}), selects, is_bulk=False)
 
     states = {"purge": [None, "pending", "processing", "done", "dead"], "run-now": ["scheduled", "retrying"]}
+    states["cancel"] = ["pending", "processing"]
     state, group = rng.choice(states.get(action, ["dead"])), rng.choice([None, None, "g"])
     error = rng.choice([None, "declined"]) if state in ("dead", "retrying") else None
     rules.append(lambda job: group in (None, job.group) and (error is None or error in (job.last_error or "")))
@@ -122,9 +128,30 @@ def random_case(world: World, jobs: Jobs) -> Case:
     if state == "done":
         rules.append(lambda job: job.parent is None or jobs.get(job.parent[1], job).state == "done")
     filters = {name: value for name, value in {"state": state, "group": group, "error": error}.items() if value}
-    options = " ".join(f"--{name} {value}" for name, value in filters.items())
+    if action == "cancel":
+        filters["name"] = "x"
+        rules.append(lambda job: job.name == "x")
+    if state is not None and rng.random() < 0.6:
+        field, value, rule = random_filter(rng, jobs, has_times=state != "retrying")
+        filters[field] = value
+        rules.append(rule)
+    options = " ".join(f"--{name} {value}" for name, value in filters.items()).replace("--from", "--since")
     command = f"{action} {queue} {options.replace('--state dead', '--all') if action == 'redrive' else options}"
     return Case(Request(command, action, {"queue": queue, "all": 1, "as_of": now, **filters}), selects, is_bulk=True)
+
+
+def random_filter(rng: random.Random, jobs: Jobs, *, has_times: bool) -> tuple[str, str, Callable[[JobRecord], bool]]:
+    """Return one of the filters that engines do not apply: the dashboard's field, its value, and its meaning."""
+    at = rng.choice([job.died_at or job.enqueued_at for job in jobs.values()] or [0.0])
+    text = datetime.fromtimestamp(at, UTC).isoformat()
+    filters: list[tuple[str, str, Callable[[JobRecord], bool]]] = [
+        ("arg", "n=1", lambda job: str(job.payload.get("n")) == "1"),
+        ("header", "via=api", lambda job: job.headers.get("via") == "api"),
+        ("key", "k", lambda job: job.unique_key == "k"),
+        ("from", text, lambda job: (job.died_at or job.enqueued_at) >= at),
+        ("until", text, lambda job: (job.died_at or job.enqueued_at) < at),
+    ]
+    return rng.choice(filters if has_times else filters[:3])
 
 
 def is_suspended(job: JobRecord) -> bool:
@@ -162,7 +189,7 @@ def check_action(world: World, operator: Operator) -> int:
     children = {job.id for job in shown.values() if job.parent and job.parent[1] in planned}
     touched = {job_id for job_id in before.keys() | after if version(before.get(job_id)) != version(after.get(job_id))}
     if report.confirmation and case.is_bulk and planned:
-        assert re.search(rf"(?i)(delete|retry|make) {len(planned)} (\w+ )?job", report.confirmation), context
+        assert re.search(rf"(?i)(delete|retry|make|cancel) {len(planned)} (\w+ )?job", report.confirmation), context
     assert touched <= planned | (children if case.request.action == "purge" else set()), context
     assert touched >= {job_id for job_id in planned if shown[job_id] == before.get(job_id)}, context
     for job_id in touched & planned if case.request.action != "cancel" else ():

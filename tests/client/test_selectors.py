@@ -39,6 +39,7 @@ WITHOUT_TARGET = {
 # For each remaining method: valid values for its selectors, and the names of its other parameters.
 CHANGES: dict[str, tuple[dict[str, Any], str]] = {
     "Store.configure": ({"queue": "mail"}, "queue_options"),
+    "Store.erase_group": ({"group": "ada"}, ""),
     "Store.set_limit": ({"name": "api"}, "max_running rate"),
     "Queue.ack_batch": ({"jobs_or_ids": [1], "worker_id": "worker"}, "tx"),
     "Queue.cancel": ({"id": 1}, ""),

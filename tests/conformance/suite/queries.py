@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed
-from rota import DeadLetterFilter, JobSpec
+from rota import DeadLetterFilter, JobFilter, JobSpec
 from rota.client._sync import paging
 from rota.engines.protocol import Engine
 from rota.model.rows import RowFilter
@@ -484,3 +484,60 @@ def test_store_lists_its_queues(store: Any) -> None:
     store.queue("empty").claim_one()
 
     assert store.queues() == ["configured", "jobs", "paused"]
+
+
+def test_one_filter_selects_jobs_in_every_state(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Contract: Q19, W6."""
+    start = store.now()
+    done = queue.enqueue({"order": 7}, name="bill", unique_key="first", keep_done=60)
+    dead = queue.enqueue({"order": 7.0, "to": {"city": "Köln"}}, unique_key="second", headers={"via": "api"})
+    queue.claim_one().ack()
+    job = queue.claim_one()
+    clock.advance(1)
+    pending = queue.enqueue({"order": True}, group="acme", headers={"via": "api", "try": "2"})
+    plain = queue.enqueue("order")
+    clock.advance(1)
+    job.fail("broken")
+
+    for where, ids in [
+        (JobFilter(), [done, dead, pending, plain]),
+        (JobFilter(state="pending", group="acme"), [pending]),
+        (JobFilter(key="first"), [done]),
+        (JobFilter(headers={"via": "api"}), [dead, pending]),
+        (JobFilter(headers={"via": "api", "try": "2"}), [pending]),
+        (JobFilter(args={"order": 7}), [done, dead]),
+        (JobFilter(args={"order": 7}, name="bill"), [done]),
+        (JobFilter(args={"order": 1}), []),
+        (JobFilter(args={"order": "7"}), []),
+        (JobFilter(args={"to.city": "Köln"}), [dead]),
+        (JobFilter(since=start + 1, until=start + 2), [pending, plain]),
+        (JobFilter(since=start + 1.000001), [dead]),
+        (JobFilter(until=start + 1), [done]),
+        (DeadLetterFilter(error="broken", args={"order": 7}), [dead]),
+    ]:
+        assert [job.id for job in queue.jobs(where=where)] == ids, where
+    assert [job.id for job in queue.jobs(where=JobFilter(args={"order": 7}), limit=1, newest_first=True)] == [dead]
+    assert [[match.job for match in store.search(key)] for key in ("first", "second")] == [[done], [dead]]
+    assert [[group.count for group in queue.failures(JobFilter(key=key))] for key in ("first", "second")] == [[], [1]]
+    with pytest.raises(ValueError, match="needs a state"):
+        queue.purge(where=JobFilter(args={"order": 7}))
+    assert queue.purge("pending", where=JobFilter(headers={"via": "api"})) == 1
+    assert queue.redrive(where=JobFilter(args={"order": 7})).ids == [dead]
+    assert queue.purge(where=JobFilter(state="done", key="first")) == 1
+    assert [job.id for job in queue.jobs()] == [dead, plain]
+
+
+def test_erasing_a_group_frees_its_keys_and_rate_and_cancels_its_callbacks(store: Any) -> None:
+    """Contract: Q20."""
+    queue = store.queue("tenants", rate_per_group="1/h")
+    for group in "ab":
+        queue.enqueue(1, group=group, unique_key=group, unique_for=3_600)
+        assert queue.claim_one().ack()
+    batches = [store.queue("members").start_batch([1], then=JobSpec(2, queue="tenants", group=name)) for name in "ab"]
+
+    assert store.erase_group("a").ids == []
+
+    assert [queue.find_key(key) is None for key in "ab"] == [True, False]
+    assert [batch.stats().finished_at is None for batch in batches] == [False, True]
+    queue.enqueue_many([JobSpec(3, group=group) for group in "ab"])
+    assert [job.group for job in queue.claim_batch("worker", 2)] == ["a"]

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from rota.admin._async import selecting
 from rota.admin._async.actions import Action
 from rota.admin._async.jobs import Purge
 from rota.admin.plans import Missing, Outcome, Plan
 from rota.admin.selection import Scope
+from rota.client._async import paging
 from rota.client._async.batch import AsyncBatch
 from rota.client.selection import Selection
 from rota.client.stores import AsyncStore
@@ -45,7 +45,7 @@ class CancelBatch(Action):
         has_callback = await _has_callback(store, batch)
         count = await batch.cancel()
         members = plan.scope.ids()
-        ids = sorted(set(members) - await selecting.existing(store.session, [(batch.queue, id) for id in members]))
+        ids = sorted(set(members) - await paging.existing(store.session, [(batch.queue, id) for id in members]))
         descendants = await _members(batch).descendants_of(store, plan, ids)
         message = f"Cancelled batch {batch.id}: deleted {_describe(count, has_callback)}."
         if descendants:

@@ -6,11 +6,11 @@ from dataclasses import asdict, dataclass, replace
 from itertools import groupby
 from typing import Any
 
-from rota.admin._async import selecting
 from rota.admin._async.job_action import JobAction
 from rota.admin.plans import Advice, Outcome, Plan, describe_place
 from rota.admin.selection import Scope
-from rota.client._async import cancellation, runtime, workflows
+from rota.client._async import cancellation, deletion, runtime, workflows
+from rota.client._async.descendants import Reach
 from rota.client.bound_queue import BoundQueue
 from rota.client.stores import AsyncStore
 from rota.engines.base.bulk import bulk_step, in_chunks
@@ -40,7 +40,7 @@ class Redrive(JobAction):
         return "not in the dead-letter queue"
 
     @property
-    def reach(self) -> selecting.Reach:
+    def reach(self) -> Reach:
         return "redrive"
 
     def summarize(self, jobs: str) -> str:
@@ -124,7 +124,7 @@ class Purge(JobAction):
         return f"not found in state {self.selection.state}" if self.selection.state else "not found"
 
     @property
-    def reach(self) -> selecting.Reach:
+    def reach(self) -> Reach:
         return "delete"
 
     def summarize(self, jobs: str) -> str:
@@ -145,7 +145,7 @@ class Purge(JobAction):
                 where = RowFilter("dead", until=plan.scope.last_death + 1)
             for chunk in in_chunks(ids):
                 with bulk_step("purge", has_changes=bool(deleted)):
-                    deleted += await _delete(BoundQueue(store.session, name), where, chunk)
+                    deleted += await deletion.delete_jobs(BoundQueue(store.session, name), where, chunk)
         # Descendants go last, because some of them may be in the plan themselves.
         for name in plan.scope.queues:
             named = plan.scope.ids(name) if self.selection.ids and plan.count <= rules.CHUNK_SIZE else None
@@ -156,19 +156,6 @@ class Purge(JobAction):
         descendants = await self.descendants_of(store, plan, deleted)
         message = f"Deleted {self.describe(deleted)}{place}."
         return self.outcome(plan, deleted, message, len(deleted), descendants=descendants)
-
-
-async def _delete(queue: BoundQueue, where: RowFilter, ids: list[int]) -> list[int]:
-    """Delete those of the jobs that match, and return their IDs."""
-    scope = queue.session.autocommit()
-    count = await runtime.call(scope.runner, queue.engine.purge, where._replace(ids=ids))
-    scope.wake(queue.address)
-    if count == len(ids):
-        return ids
-    # Engines only report a number. If more jobs are gone than that, the others have just finished, and those are most
-    # likely the oldest.
-    gone = sorted(set(ids) - await selecting.existing(queue.session, [(queue.name, job_id) for job_id in ids]))
-    return gone[len(gone) - count :]
 
 
 @dataclass(frozen=True)
@@ -185,7 +172,7 @@ class Cancel(JobAction):
         return "not pending or running"
 
     @property
-    def reach(self) -> selecting.Reach:
+    def reach(self) -> Reach:
         return "delete" if self.force else "cancel"
 
     def summarize(self, jobs: str) -> str:

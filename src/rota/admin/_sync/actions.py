@@ -71,4 +71,4 @@ def _ids_by_queue(plan: Plan, outcome: Outcome) -> dict[str | None, list[int]]:
         if ids := sorted(set(outcome.ids).intersection(plan.scope.ids(queue))):
             along = {child for parent in ids for _, child in plan.descendants.get(parent, ())}
             entries[queue] = ids + sorted(along.intersection(outcome.descendants))
-    return entries
+    return entries or {None: [*outcome.ids, *outcome.descendants]}

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from rota.admin._sync import selecting
 from rota.admin._sync.actions import Action
 from rota.admin._sync.jobs import Purge
 from rota.admin.plans import Missing, Outcome, Plan
 from rota.admin.selection import Scope
+from rota.client._sync import paging
 from rota.client._sync.batch import Batch
 from rota.client.selection import Selection
 from rota.client.stores import Store
@@ -46,7 +46,7 @@ class CancelBatch(Action):
         has_callback = _has_callback(store, batch)
         count = batch.cancel()
         members = plan.scope.ids()
-        ids = sorted(set(members) - selecting.existing(store.session, [(batch.queue, id) for id in members]))
+        ids = sorted(set(members) - paging.existing(store.session, [(batch.queue, id) for id in members]))
         descendants = _members(batch).descendants_of(store, plan, ids)
         message = f"Cancelled batch {batch.id}: deleted {_describe(count, has_callback)}."
         if descendants:

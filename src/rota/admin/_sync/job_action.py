@@ -15,6 +15,7 @@ from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_counts, de
 from rota.admin.selection import Scope
 from rota.admin.status import state_label
 from rota.client._sync import paging, workflows
+from rota.client._sync.descendants import Reach, find_descendants
 from rota.client.bound_queue import BoundQueue
 from rota.client.selection import Selection, died_at
 from rota.client.stores import Store
@@ -40,7 +41,7 @@ class JobAction(Action):
         """Why a job that was named by its ID may be skipped, such as `not dead`."""
 
     @property
-    def reach(self) -> selecting.Reach | None:
+    def reach(self) -> Reach | None:
         """How the change is passed on to a workflow's descendants, if it is."""
         return None
 
@@ -66,7 +67,7 @@ class JobAction(Action):
         for queue, jobs, left_out in self._read(store, confirmed):
             plan.left_out |= left_out
             ids = sorted(job.id for job in jobs if job.id not in plan.left_out)
-            found = selecting.descendants(queue, ids, self.reach) if self.reach else {}
+            found = find_descendants(queue, ids, self.reach) if self.reach else {}
             for parent, children in found.items():
                 if allowed is not None and not allowed.issuperset(child.id for _, child in children):
                     plan.left_out[parent] = "has started more child jobs in the meantime"
@@ -78,7 +79,7 @@ class JobAction(Action):
                 plan.scope.jobs.setdefault((queue.name, job.state), []).append(job.id)
                 plan.scope.last_death = max(plan.scope.last_death, died_at(job))
                 plan.breakdown.add(job, now)
-            if self.reach in ("delete", "cancel"):
+            if self.reach in ("delete", "cancel", "erase"):
                 unfinished = [job for job in jobs if job.state != "done" and job.batch is not None]
                 children_of_others = workflows.needed_children(store.session, jobs)
                 effects["children"] += len(children_of_others)
@@ -174,5 +175,5 @@ class JobAction(Action):
     def descendants_of(self, store: Store, plan: Plan, ids: Sequence[int]) -> list[int]:
         """Return the descendants that went along with the changed jobs."""
         along = {child for parent in ids for child in plan.descendants.get(parent, ())}
-        kept = selecting.existing(store.session, along) if self.reach == "delete" else set()
+        kept = paging.existing(store.session, along) if self.reach == "delete" else set()
         return sorted({job_id for _, job_id in along} - kept - set(ids))

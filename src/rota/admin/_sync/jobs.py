@@ -7,11 +7,11 @@ from dataclasses import asdict, dataclass, replace
 from itertools import groupby
 from typing import Any
 
-from rota.admin._sync import selecting
 from rota.admin._sync.job_action import JobAction
 from rota.admin.plans import Advice, Outcome, Plan, describe_place
 from rota.admin.selection import Scope
-from rota.client._sync import cancellation, runtime, workflows
+from rota.client._sync import cancellation, deletion, runtime, workflows
+from rota.client._sync.descendants import Reach
 from rota.client.bound_queue import BoundQueue
 from rota.client.stores import Store
 from rota.engines.base.bulk import bulk_step, in_chunks
@@ -41,7 +41,7 @@ class Redrive(JobAction):
         return "not in the dead-letter queue"
 
     @property
-    def reach(self) -> selecting.Reach:
+    def reach(self) -> Reach:
         return "redrive"
 
     def summarize(self, jobs: str) -> str:
@@ -125,7 +125,7 @@ class Purge(JobAction):
         return f"not found in state {self.selection.state}" if self.selection.state else "not found"
 
     @property
-    def reach(self) -> selecting.Reach:
+    def reach(self) -> Reach:
         return "delete"
 
     def summarize(self, jobs: str) -> str:
@@ -146,7 +146,7 @@ class Purge(JobAction):
                 where = RowFilter("dead", until=plan.scope.last_death + 1)
             for chunk in in_chunks(ids):
                 with bulk_step("purge", has_changes=bool(deleted)):
-                    deleted += _delete(BoundQueue(store.session, name), where, chunk)
+                    deleted += deletion.delete_jobs(BoundQueue(store.session, name), where, chunk)
         # Descendants go last, because some of them may be in the plan themselves.
         for name in plan.scope.queues:
             named = plan.scope.ids(name) if self.selection.ids and plan.count <= rules.CHUNK_SIZE else None
@@ -157,19 +157,6 @@ class Purge(JobAction):
         descendants = self.descendants_of(store, plan, deleted)
         message = f"Deleted {self.describe(deleted)}{place}."
         return self.outcome(plan, deleted, message, len(deleted), descendants=descendants)
-
-
-def _delete(queue: BoundQueue, where: RowFilter, ids: list[int]) -> list[int]:
-    """Delete those of the jobs that match, and return their IDs."""
-    scope = queue.session.autocommit()
-    count = runtime.call(scope.runner, queue.engine.purge, where._replace(ids=ids))
-    scope.wake(queue.address)
-    if count == len(ids):
-        return ids
-    # Engines only report a number. If more jobs are gone than that, the others have just finished, and those are most
-    # likely the oldest.
-    gone = sorted(set(ids) - selecting.existing(queue.session, [(queue.name, job_id) for job_id in ids]))
-    return gone[len(gone) - count :]
 
 
 @dataclass(frozen=True)
@@ -186,7 +173,7 @@ class Cancel(JobAction):
         return "not pending or running"
 
     @property
-    def reach(self) -> selecting.Reach:
+    def reach(self) -> Reach:
         return "delete" if self.force else "cancel"
 
     def summarize(self, jobs: str) -> str:

@@ -1,0 +1,121 @@
+# Generated from _async/groups.py by tools/generate.py. Do not edit.
+"""Pausing, resuming and erasing a group in every queue."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from rota.admin._sync.actions import Action
+from rota.admin._sync.job_action import JobAction
+from rota.admin._sync.queues import Pause, Resume
+from rota.admin.plans import Outcome, Plan, Refused, describe_place
+from rota.admin.selection import Scope
+from rota.client._sync import erasure
+from rota.client._sync.descendants import Reach
+from rota.client.bound_queue import BoundQueue
+from rota.client.selection import Selection
+from rota.client.stores import Store
+from rota.model.rows import JobRow
+from rota.utils.formatting import format_time, pluralize
+
+_MAX_NAMED_QUEUES = 10
+
+
+@dataclass(frozen=True)
+class PauseGroup(Action):
+    """Apply `Pause` to a group in every queue, even where it has no jobs yet."""
+
+    group: str
+    reason: str | None = None
+    until: float | None = None
+    replace: bool = False
+
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        if not (pauses := self._pauses(store)):
+            raise Refused("the store has no queues yet")
+        notes = [f"In queue {pause.queue!r}: {note}" for pause in pauses for note in (pause.plan(store)).notes]
+        notes.append("This does not cover queues that appear later.")
+        return Plan(summary=f"pause {describe_place(None, self.group)}", notes=notes)
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        changed = [pause.queue for pause in self._pauses(store) if (pause.apply(store, plan)).is_change]
+        if not changed:
+            return Outcome(f"The {describe_place(None, self.group)} is already paused.", [], is_change=False)
+        end = "" if self.until is None else f" until {format_time(self.until)} UTC"
+        return Outcome(f"Paused group {self.group!r} in {_describe_queues(changed)}{end}.", changed)
+
+    def _pauses(self, store: Store) -> list[Pause]:
+        return [Pause(name, self.group, self.reason, self.until, self.replace) for name in store.queues()]
+
+
+@dataclass(frozen=True)
+class ResumeGroup(Action):
+    """Apply `Resume` to a group in every queue."""
+
+    group: str
+
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        plans = {name: Resume(name, self.group).plan(store) for name in store.queues()}
+        notes = [f"In queue {name!r}: {' '.join(plan.notes)}" for name, plan in plans.items() if not plan.no_effect]
+        summary = f"resume {describe_place(None, self.group)}"
+        return Plan(summary=summary, notes=notes, no_effect=None if notes else self._not_paused)
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        outcomes = {name: Resume(name, self.group).apply(store, plan) for name in store.queues()}
+        if not (changed := [name for name, outcome in outcomes.items() if outcome.is_change]):
+            return Outcome(self._not_paused, [], is_change=False)
+        advice = [advice for outcome in outcomes.values() for advice in outcome.advice]
+        return Outcome(f"Resumed group {self.group!r} in {_describe_queues(changed)}.", changed, advice=advice)
+
+    @property
+    def _not_paused(self) -> str:
+        return f"The group {self.group!r} is not paused in any queue."
+
+
+def _describe_queues(names: list[str]) -> str:
+    if len(names) > _MAX_NAMED_QUEUES:
+        return pluralize(len(names), "queue")
+    return f"{'queue' if len(names) == 1 else 'queues'} {', '.join(map(repr, names))}"
+
+
+@dataclass(frozen=True)
+class Erase(JobAction):
+    """Erase a tenant. Unlike other actions, this also covers the jobs that arrive or change after the confirmation."""
+
+    @classmethod
+    def of(cls, group: str) -> Erase:
+        """Return the action for a group."""
+        return cls(Selection.of(None, group=group))
+
+    @property
+    def _group(self) -> str:
+        return self.selection.where.group or ""
+
+    @property
+    def requirement(self) -> str:
+        return "not found"
+
+    @property
+    def reach(self) -> Reach:
+        return "erase"
+
+    def summarize(self, jobs: str) -> str:
+        return f"erase group {self._group!r} from every queue, with {jobs}"
+
+    def leave_out(self, queue: BoundQueue, jobs: list[JobRow]) -> dict[int, str]:
+        now = queue.session.engine.now()
+        return {job.id: "running" for job in jobs if erasure.is_running(job, now)}
+
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        plan = super().plan(store)
+        schedules = sum(each.item.group == self._group for each in erasure.list_schedules(store.session))
+        others = "results, streams, unique keys, pauses, overrides and batch callbacks"
+        note = f"This also erases the group's {pluralize(schedules, 'schedule')}, and its {others}."
+        return replace(plan, notes=[note, *plan.notes], no_effect=None)
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        result = erasure.erase_group(store.session, self._group)
+        counts = (result.ids, "job"), (result.descendants, "child job"), (result.schedules, "schedule")
+        erased = ", ".join(pluralize(len(items), noun) for items, noun in counts)
+        message = f"Erased group {self._group!r}: {erased}. Left: {'; '.join(result.left)}."
+        return Outcome(message, result, ids=result.ids, descendants=result.descendants)
