@@ -18,7 +18,12 @@ from support.wait import until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 MONITORING = ("alerts.yaml", "alerts.test.yaml", "grafana.json", "keda.yaml", "keda.test.yaml")
-DASHBOARD_ONLY = {"rota_queue_paused_groups", "rota_queue_runnable_jobs", "rota_queue_workers"}
+DASHBOARD_ONLY = {
+    "rota_queue_paused_groups",
+    "rota_queue_runnable_jobs",
+    "rota_queue_workers",
+    "rota_schedule_overdue_seconds",
+}
 
 
 @pytest.fixture(scope="module")

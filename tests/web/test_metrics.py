@@ -60,10 +60,41 @@ def test_paused_groups_are_counted(url: str, clock: ManualClock) -> None:
         for n in range(101):
             store.queue("many").pause(f"tenant-{n}")
 
-        assert paused() == {"orders": 3, "mails": 0, "many": 100}
+        assert paused() == {"orders": 3, "mails": 0, "many": 101}
         clock.advance(61)
         orders.resume("held")
-        assert paused() == {"orders": 1, "mails": 0, "many": 100}
+        assert paused() == {"orders": 1, "mails": 0, "many": 101}
+
+
+def test_schedule_gauges_tell_how_long_a_success_is_overdue(url: str, clock: ManualClock) -> None:
+    """Contract: W7."""
+    with rota.open(url, clock=clock) as store:
+        app, client, broken = rota.App(store), Client(rota.web.app(store, authorize=read_only)), {"new"}
+
+        @app.task(max_attempts=1)
+        def backup(name: str) -> None:
+            assert name not in broken
+
+        def after(seconds: float) -> dict[str, tuple[float, ...]]:
+            clock.advance(seconds)
+            app.run(burst=True, signals=False)
+            gauges = samples(client.get("/metrics").text).items()
+            found = [(dict(labels)["schedule"], n) for (name, labels), n in gauges if name.startswith("rota_schedule_")]
+            return {name: tuple(n for other, n in found if other == name) for name, _ in found}
+
+        start = clock.now()
+        for name in "new", "old":
+            store.schedules.put(name, 100, backup.item(name))
+        assert after(100) == {"new": (0, 0), "old": (start + 100, 0)}
+        broken.add("old")
+        assert after(130) == {"new": (0, 130), "old": (start + 100, 30)}
+
+        broken.remove("new")
+        store.schedules.pause("old")
+        assert after(70) == {"new": (start + 300, 0), "old": (start + 100, 0)}
+        store.schedules.delete("old")
+        store.schedules.put("old", 100, backup.item("old"))
+        assert after(1).keys() == {"new"}
 
 
 @pytest.mark.long

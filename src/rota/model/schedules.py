@@ -9,7 +9,7 @@ import json
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple, get_args
 
-from rota.model import cron, deferred, rules
+from rota.model import cron, deferred, rules, schedule_runs
 from rota.model.rows import NewJob, ScheduleRow
 from rota.serialization.codecs import JSON, decode_headers
 from rota.utils import units, validation
@@ -55,9 +55,10 @@ class ScheduleSpec(NamedTuple):
         trigger = cron.cron(self.when, self.tz) if isinstance(self.when, str) else cron.every(self.when, created_at)
         return cron.skip_pauses(trigger, self.pauses)
 
-    def job_at(self, fire_time: int, random: float = 0.0) -> NewJob:
+    def job_at(self, row: ScheduleRow, fire_time: int, random: float = 0.0) -> NewJob:
         """Build the job for a fire time. `random`, from `[0, 1)`, scales the jitter."""
         headers = decode_headers(self.job.headers) | {FIRE_TIME_HEADER: cron.format_fire_time(fire_time)}
+        headers[schedule_runs.SCHEDULE_HEADER] = schedule_runs.key(row)
         job = self.job._replace(headers=JSON.encode(headers))
         if self.jitter:
             # Shift the expiry too, so that jitter does not shorten the job's lifetime.
@@ -162,7 +163,7 @@ def put(
         if spec.missed == "all":
             spec = spec._replace(pauses=sorted([*map(tuple, spec.pauses), (owed[0], until)]))
         return Change(row._replace(next_at=owed[0], definition=spec.to_text()))
-    row, jobs = row._replace(last_fire_time=owed[-1]), tuple(spec.job_at(time, random()) for time in owed)
+    row, jobs = row._replace(last_fire_time=owed[-1]), tuple(spec.job_at(row, time, random()) for time in owed)
     if following <= now:
         return Change(_reschedule(row, outgoing, following), jobs, is_partial=True)
     return Change(_reschedule(row, spec, spec.trigger(old.created_at)(now)), jobs)
@@ -197,7 +198,7 @@ def resume(now: int, old: ScheduleRow | None) -> Change | None:
 
 def run_now(now: int, old: ScheduleRow | None) -> Change | None:
     """Enqueue a job without moving the next fire time."""
-    return None if old is None else Change(old, (rules.guard_key(read_spec(old).job_at(now)),))
+    return None if old is None else Change(old, (rules.guard_key(read_spec(old).job_at(old, now)),))
 
 
 def delete(now: int, old: ScheduleRow | None) -> Change | None:
@@ -228,7 +229,7 @@ def advance(now: int, old: ScheduleRow, spec: ScheduleSpec, random: Callable[[],
         limit=1 if spec.overlap == "skip" else MAX_JOBS_PER_COMMIT,
     )
     row = _reschedule(old, spec, next_at)._replace(last_fire_time=due[-1] if due else old.last_fire_time)
-    return Change(row, tuple(spec.job_at(fire_time, random()) for fire_time in due))
+    return Change(row, tuple(spec.job_at(row, fire_time, random()) for fire_time in due))
 
 
 def _reschedule(old: ScheduleRow, spec: ScheduleSpec, next_at: int) -> ScheduleRow:

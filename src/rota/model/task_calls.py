@@ -10,6 +10,7 @@ import functools
 from typing import Any
 
 from rota.model.job_spec import JobSpec
+from rota.model.schedule_runs import SCHEDULE_HEADER
 from rota.serialization.codecs import as_data, decode_headers, to_json
 from rota.utils.generics import T_co
 
@@ -49,9 +50,10 @@ def is_task_call(headers: str | None, name: str | None) -> bool:
 
 
 def visible_headers(text: str | None) -> dict[str, str]:
-    """Parse a job's stored headers for its users, who do not see the mark."""
+    """Parse a job's stored headers for its users, who see neither the mark nor the key of its schedule."""
     headers = decode_headers(text)
     headers.pop(TASK_HEADER, None)
+    headers.pop(SCHEDULE_HEADER, None)
     return headers
 
 

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from rota.engines.protocol import Engine
-from rota.model import declared_limits, rules
+from rota.model import declared_limits, rules, schedule_runs
 from rota.model.declared_limits import REMOVED, Entries
 from rota.model.rows import GroupRow, QueueOptions
 from rota.worker.consumer import Consumer
@@ -74,6 +74,8 @@ class DeclaredLimits:
             groups: list[GroupRow] = []
             while page := self._record.groups(rules.CHUNK_SIZE, groups[-1].name if groups else None):
                 groups += page
+                if page[-1].name > schedule_runs.GROUP_PREFIX:  # There may be many of those, and nothing else follows.
+                    break
             self._entries = declared_limits.parse(groups)
         return self._entries.get((queue, option))
 

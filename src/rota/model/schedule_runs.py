@@ -1,0 +1,47 @@
+"""The record of when each schedule last succeeded. A successful job is usually deleted, so it cannot tell.
+
+A schedule's jobs carry its key in a header, and the worker that settles one writes the record. Like `declared_limits`,
+that is the pause of a group in the internal queue, with the time as its reason. The key is a digest and the pause ends,
+so deleting a schedule needs no clean-up, and leaves no name behind.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import TYPE_CHECKING, NamedTuple
+
+from rota.model.rows import Pause, ScheduleRow
+from rota.utils.units import DAY
+
+if TYPE_CHECKING:
+    from rota.model.cron import Trigger
+
+SCHEDULE_HEADER = "rota-schedule"
+GROUP_PREFIX = "schedule "
+"""Precedes the key in a record's group. It sorts after the internal queue's other groups."""
+RETENTION = 400 * DAY
+"""Long enough for a yearly schedule."""
+
+
+class Health(NamedTuple):
+    """How a schedule is doing."""
+
+    last_success_at: int | None
+    overdue: int
+    """How long a success has been due."""
+
+
+def key(row: ScheduleRow) -> str:
+    """Return what identifies a schedule. One that is deleted and put again has another key."""
+    return blake2b(f"{row.created_at} {row.name}".encode(), digest_size=8).hexdigest()
+
+
+def health(row: ScheduleRow, trigger: Trigger, record: Pause, now: int) -> Health:
+    """Interpret a schedule's record. One without a time dates from the first failure, and no run has succeeded yet."""
+    if record.reason is None:
+        success_at, due_at = None, record.since
+    else:
+        success_at = int(record.reason)
+        # Fire times that a pause has skipped do not count, unless there has been a run since.
+        due_at = trigger(success_at) if (row.last_fire_time or 0) > success_at else row.next_at
+    return Health(success_at, 0 if row.paused_at is not None else max(now - due_at, 0))
