@@ -31,9 +31,9 @@ def app(
     Args:
         store: An open store, or a URL or `rota.App` whose store is opened on the first request.
         authorize: A sync or async function `(request, action) -> bool`. The action is `"read"`, `"cancel"`,
-            `"run-now"`, `"signal"`, `"redrive"`, `"purge"`, `"pause"`, `"resume"`, `"configure"`, `"schedule"` or
-            `"batch"`. The dashboard has no other access control. A sync function runs in a thread. To ask for a
-            login, raise an `HTTPException` with its headers.
+            `"run-now"`, `"signal"`, `"redrive"`, `"update"`, `"repair"`, `"purge"`, `"pause"`, `"resume"`,
+            `"configure"`, `"schedule"` or `"batch"`. The dashboard has no other access control. A sync function runs
+            in a thread. To ask for a login, raise an `HTTPException` with its headers.
         redact: A function that takes a `JobRecord` and returns what to show and search in place of its arguments.
             Setting it also hides job results, and the arguments of schedules and Celery tasks. Defaults to the app's
             `redact`. Those of included apps apply as well.

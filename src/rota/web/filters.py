@@ -19,8 +19,8 @@ def read_filters(form: Form) -> dict[str, Any]:
         "key": form.get("key"),
         "headers": {name: value.text for name, value in _assignments(form.fields, "header").items()} or None,
         "args": _assignments(form.fields, "arg") or None,
-        "since": _time(form, "from"),
-        "until": _time(form, "until"),
+        "since": read_time(form, "from"),
+        "until": read_time(form, "until"),
     }
 
 
@@ -31,7 +31,8 @@ def _assignments(fields: Iterable[tuple[str, str]], field: str) -> dict[str, Typ
     return values
 
 
-def _time(form: Form, field: str) -> datetime | None:
+def read_time(form: Form, field: str) -> datetime | None:
+    """Read an optional time, which is in UTC unless it has an offset."""
     if (text := form.get(field)) is None:
         return None
     try:

@@ -25,8 +25,8 @@ class Form:
         self.fields = [(name, value) for name, value in fields if value]
 
     def without(self, *fields: str) -> Form:
-        """Return a copy that lacks some fields."""
-        return Form((name, value) for name, value in self.fields if name not in fields)
+        """Return a copy that lacks some fields. `set` also stands for `set.NAME`."""
+        return Form((name, value) for name, value in self.fields if name.partition(".")[0] not in fields)
 
     def get(self, field: str) -> str | None:
         """Read optional text."""

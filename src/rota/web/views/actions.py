@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 from starlette.exceptions import HTTPException
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
@@ -16,7 +17,7 @@ from rota.web.forms import PLAN_FIELD, Form, read_form
 from rota.web.security import check_csrf
 
 # Only these actions look at the app's code.
-_INSPECTING_ACTIONS = ("signal", "configure")
+_INSPECTING_ACTIONS = ("signal", "update", "configure")
 
 
 async def confirm(context: Context) -> Page:
@@ -29,12 +30,12 @@ async def perform(context: Context) -> Page | Response:
     """Carry out the plan that the user has confirmed, and redirect."""
     check_csrf(context.request)
     name, user = _action_name(context), context.user
-    if not await context.is_allowed(name):
-        raise HTTPException(403, f"Nothing was changed: you do not have the “{name}” permission.")
+    await _require(context, name)
     form = await read_form(context.request)
     await _load_code(context)
     try:
         action_form, confirmed = ACTIONS[name](context, form), form.get(PLAN_FIELD)
+        await _require(context, *action_form.also_needs)
         action, command = action_form.action, action_form.command
         plan = await action.plan(context.store, None if confirmed is None else Scope.decode(confirmed))
         outcome = await action.perform(context.store, plan, user=user, command=command.format())
@@ -59,6 +60,12 @@ async def command_line(context: Context) -> Response:
     except ValueError:
         return Response(status_code=204)
     return PlainTextResponse(context.command_line(action_form.typed_command or action_form.command))
+
+
+async def _require(context: Context, *permissions: str) -> None:
+    for name in permissions:
+        if not await context.is_allowed(name):
+            raise HTTPException(403, f"Nothing was changed: you do not have the “{name}” permission.")
 
 
 def _action_name(context: Context) -> str:
@@ -100,6 +107,8 @@ async def _confirmation_page(context: Context, form: Form, error: ValueError | N
     if action_form is None:
         raise HTTPException(400, f"Nothing was changed: {error}.")
 
+    if action_form.load_inputs is not None:
+        action_form = replace(action_form, inputs=[*await action_form.load_inputs(), *action_form.inputs])
     offered = error.override if isinstance(error, Refused) else None
     overrides = {field: label for field, label in OVERRIDE_LABELS.items() if field == offered or form.get(field)}
     values = {
@@ -113,7 +122,7 @@ async def _confirmation_page(context: Context, form: Form, error: ValueError | N
         "command": context.command_line(action_form.typed_command or action_form.command),
         "error": error,
         "return_to": origin(form.get("back")) or action_form.home,
-        "is_allowed": await context.is_allowed(name),
+        "is_allowed": all([await context.is_allowed(each) for each in (name, *action_form.also_needs)]),
     }
     title = action_form.button
     if plan is not None:
