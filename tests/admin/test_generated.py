@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import re
+from collections import Counter
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
@@ -209,3 +210,29 @@ def count_claimed(message: str) -> int:
     named = re.match(r"\w+ jobs? ([\d, ]+)", message)
     counted = re.findall(r"(?:^\w+|Also \w+) (\d+) ", message)
     return (len(named[1].split(",")) if named else 0) + sum(map(int, counted))
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 5))])
+def test_claims_obey_what_an_operator_has_set(store: rota.Store, operator: Operator, seed: int) -> None:
+    """Contract: L13, R7, W4."""
+    rng, queue = random.Random(seed), store.queue("a", max_running_per_group=2)
+    queue.enqueue_many([rota.JobSpec(n, group=group) for n in range(4) for group in "gh"])
+    limits, is_paused = {"g": 2, "h": 2}, False
+    for action in rng.sample(["pause", "resume", "configure", "configure"] * 2, 8):
+        entries, is_change = len(store.audit_log()), action == "configure" or is_paused != (action == "pause")
+        if action == "configure":
+            group, limit = rng.choice("gh"), rng.choice([1, 3, "default"])
+            fields = {"queue": "a", "group": group, "max_running": limit}
+            request = Request(f"configure a --group {group} --max-running {limit}", action, fields)
+            limits[group] = 2 if limit == "default" else limit
+        else:
+            request, is_paused = Request(f"{action} --all", action, {"all": 1}), action == "pause"
+
+        report = operator(request)
+
+        jobs = queue.claim_batch("w", 9)
+        assert Counter(job.group for job in jobs) == ({} if is_paused else limits), (request, report)
+        assert len(store.audit_log()) == entries + is_change, (request, report)
+        assert not is_change or store.audit_log()[0].command == f"rota {request.command}"
+        for job in jobs:
+            job.release()

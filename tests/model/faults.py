@@ -65,6 +65,27 @@ class GroupLimitOffByOne(Model):
         return super().limit_per_group() + 1
 
 
+class OverrideOnlyLowers(Model):
+    """R7"""
+
+    def group_limit(self, group: str) -> int:
+        return min(super().group_limit(group), self.limit_per_group())
+
+
+class OverriddenRateIsIgnored(Model):
+    """R7"""
+
+    def group_interval(self, group: str) -> int | None:
+        return super().group_interval("another group")
+
+
+class StorePauseIsIgnored(Model):
+    """L13"""
+
+    def is_paused(self) -> bool:
+        return self.active_pause(None) is not None
+
+
 class QueueLimitOffByOne(Model):
     """R1"""
 

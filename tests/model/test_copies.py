@@ -88,6 +88,7 @@ def check_order_and_keys(checker: Checker, target: Engine) -> None:
     assert [job.id for job in queue.peek(1000)] == [ids[job.id] for job in model.peek(1000)], target.url
     for key in model.keys:
         assert queue.find_key(key) == ids.get(model.holder(key)), target.url
+    assert (queue.overrides(), queue.stats().store_pause) == (model.overrides(), model.active_store_pause()), target.url
     records, _ = target.transfer.dump("key", None, 1000)
     for record in records:
         if record.queue == queue.name:

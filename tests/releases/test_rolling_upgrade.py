@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -116,3 +117,26 @@ def test_a_parent_is_woken_by_the_other_version(fleet: Fleet, engine: str, paren
         assert [job.name for job in queue.peek()] == ["rota.wake" if needs_job else "total"]
         assert fleet.start(children, "orders.py", "parents").wait(WAIT_TIMEOUT) == 0
         assert [job.result for job in queue.jobs()] == [6]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
+def test_an_old_worker_obeys_the_pause_of_the_store_or_prevents_it(fleet: Fleet, engine: str) -> None:
+    """Contract: L13, R7."""
+    assert fleet.start(NEW, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+    fleet.start(OLD, *WORKER)
+    with rota.open(fleet.url) as store:
+        until(store.workers)
+        if engine != "postgresql":
+            with pytest.raises(ValueError, match=re.escape(f"worker {store.workers()[0].id} (Rota {OLD})")):
+                store.pause()
+            return
+        store.configure("ledger", group="ada", rate="1000/s")
+        fleet.start(OLD, "shop.py", "ada")
+        fleet.wait_for_work(OLD, "ada")
+        store.pause(wait=True)
+        count, pending = len(fleet.events()), store.queue("ledger").stats().pending
+        until(lambda: store.queue("ledger").stats().pending >= pending + 10)
+        assert len(fleet.events()) == count
+        store.resume()
+        fleet.wait_for_work(OLD, "ada")

@@ -63,7 +63,8 @@ def format_blocker(subject: QueueStats | Group, now: float) -> str:
     """Describe the pause or limit that blocks a queue or group, if any."""
     text = subject.reason or ""
     if subject.paused:
-        text = f"paused: {text}" if text else "paused"
+        label = "store paused" if isinstance(subject, QueueStats) and subject.paused_by == "store" else "paused"
+        text = f"{label}: {text}" if text else label
     if subject.until is not None:
         text += f" ({'resumes' if subject.paused else 'next job'} {format_relative(subject.until, now)})"
     return text

@@ -223,6 +223,28 @@ def test_claim_that_a_frozen_shard_runs_too_late_costs_no_attempt(cluster: Clust
 
 
 @pytest.mark.long
+def test_store_pause_fails_until_it_has_reached_every_shard(cluster: Cluster, victim: ClusterServer) -> None:
+    """Contract: L13."""
+    with rota.open(cluster.url()) as store:
+        queue = store.queue("imports", partitions=16)
+        for group in GROUPS:
+            queue.enqueue("x", group=group)
+        with down(victim):
+            with pytest.raises(rota.OutcomeUnknown, match="not reached every shard"):
+                store.pause()
+            assert queue.claim_batch("worker", 100) == []
+        until(lambda: not store.session.engine.unreachable_shards())
+        assert not store.pause()
+        assert queue.claim_batch("worker", 100) == []
+
+        with down(victim), pytest.raises(rota.OutcomeUnknown, match="not reached every shard"):
+            store.resume()
+        until(lambda: not store.session.engine.unreachable_shards())
+        queue.sweep_expired()
+        assert len(queue.claim_batch("worker", 100)) == len(GROUPS)
+
+
+@pytest.mark.long
 def test_changed_options_reach_a_shard_after_its_return(cluster: Cluster, victim: ClusterServer) -> None:
     with rota.open(cluster.url()) as store:
         queue = store.queue("imports", partitions=16)

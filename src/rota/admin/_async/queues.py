@@ -91,11 +91,14 @@ class Resume(_PauseAction):
 
     async def apply(self, store: AsyncStore, plan: Plan) -> Outcome:
         place = describe_place(self.queue, self.group)
+        advice = []
+        if await store.get_pause():
+            advice.append(Advice("the whole store is still paused", "run", Command("resume", all=True)))
         if not await store.queue(self.queue).resume(**given(group=self.group)):
-            return Outcome(f"The {place} is not paused.", False, is_change=False)
-        is_blocked = self.group is not None and await _read_pause(store, self.queue, None)
-        advice = [Advice("the queue itself is still paused", "run", Command("resume", self.queue))]
-        return Outcome(f"Resumed {place}.", True, queue=self.queue, advice=advice if is_blocked else ())
+            return Outcome(f"The {place} is not paused.", False, is_change=False, advice=advice)
+        if self.group is not None and await _read_pause(store, self.queue, None):
+            advice.append(Advice("the queue itself is still paused", "run", Command("resume", self.queue)))
+        return Outcome(f"Resumed {place}.", True, queue=self.queue, advice=advice)
 
 
 async def _read_pause(store: AsyncStore, queue: str, group: str | None) -> rows.Pause | None:

@@ -8,13 +8,14 @@ from starlette.exceptions import HTTPException
 
 from rota import AsyncStore
 from rota.admin._async.workers import has_worker
-from rota.records import Limit
+from rota.records import Group, Limit
 from rota.utils.formatting import format_count
 from rota.web.context import PAGE_SIZE, Context, Page
 from rota.web.health import load_health
 from rota.web.series import Series
 
 _WEEK_MINUTES = 7 * 24 * 60
+_GROUP_TABS = ("largest", "paused", "limits")
 
 
 async def queue_list(context: Context) -> Page:
@@ -23,7 +24,14 @@ async def queue_list(context: Context) -> Page:
     health = await context.cached("queues", lambda: load_health(context.store, context.now))
     queues = [queue for queue in health.queues if queue.name > after]
     cursor = queues[PAGE_SIZE - 1].name if len(queues) > PAGE_SIZE else None
-    return Page("queues.html", "Queues", {"queues": queues[:PAGE_SIZE], "cursor": cursor})
+    values = {
+        "queues": queues[:PAGE_SIZE],
+        "cursor": cursor,
+        "pause": health.pause,
+        "running": sum(queue.summary.running for queue in health.queues),
+        "allowed": await context.allowed("pause", "resume"),
+    }
+    return Page("queues.html", "Queues", values)
 
 
 async def queue_detail(context: Context) -> Page:
@@ -35,6 +43,7 @@ async def queue_detail(context: Context) -> Page:
         "queue": name,
         "stats": await store.queue(name).stats(),
         "limits": _describe_limits(await store.queue(name).options(), await store.limits()),
+        "overrides": len(await store.queue(name).overrides()),
         "has_worker": await has_worker(store.queue(name), await store.workers(), context.now),
         "series": Series(await store.metrics(name, minutes=time_range.minutes), time_range, context.now),
         "tasks": await store.metric_totals(name, minutes=time_range.minutes, by_task=True),
@@ -69,15 +78,24 @@ def _describe_limits(options: dict[str, Any], shared: list[Limit]) -> list[str]:
 
 
 async def group_list(context: Context) -> Page:
-    """List a queue's groups."""
-    name, paused = context.required_name("queue"), bool(context.text("paused"))
-    groups = await context.store.queue(name).groups(paused=paused, limit=PAGE_SIZE + 1, after=context.name("after"))
+    """List a queue's groups by name or by backlog, or the groups that have limits of their own."""
+    name, after = context.required_name("queue"), context.name("after")
+    tab, queue = next(filter(context.text, _GROUP_TABS), "all"), context.store.queue(name)
+    stats, overrides = await queue.stats(), {override.group: override for override in await queue.overrides()}
+    groups: list[Group] = []
+    if tab == "largest" and stats.pending:  # This keeps the names of unknown queues out of the cache.
+        groups = await context.cached(("largest", name), lambda: queue.groups(largest=True, limit=PAGE_SIZE))
+    elif tab in ("all", "paused"):
+        groups = await queue.groups(paused=tab == "paused", limit=PAGE_SIZE + 1, after=after)
+    names = [each for each in overrides if each > (after or "")] if tab == "limits" else [each.name for each in groups]
     values = {
         "queue": name,
-        "paused": paused,
-        "stats": await context.store.queue(name).stats(),
-        "allowed": await context.allowed("pause", "resume"),
+        "tab": tab,
+        "stats": stats,
+        "allowed": await context.allowed("pause", "resume", "configure"),
         "groups": groups[:PAGE_SIZE],
-        "cursor": groups[PAGE_SIZE - 1].name if len(groups) > PAGE_SIZE else None,
+        "names": names[:PAGE_SIZE],
+        "overrides": overrides,
+        "cursor": names[PAGE_SIZE - 1] if len(names) > PAGE_SIZE else None,
     }
     return Page("groups.html", f"Groups in {name}", values)
