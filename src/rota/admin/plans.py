@@ -54,12 +54,14 @@ class Breakdown:
     tasks: Counter[str] = field(default_factory=Counter)
     errors: Counter[str] = field(default_factory=Counter)
 
-    def add(self, job: JobRow, now: int) -> None:
-        """Count a job."""
-        self.states[state_label(job, now).lower()] += 1
-        _count(self.tasks, job.name or "unnamed")
-        if job.state == "dead" or (job.state == "pending" and job.attempts):
-            _count(self.errors, tracebacks.error_line(job.last_error or job.reason or "worker lost"))
+    def add(self, jobs: Sequence[JobRow], now: int) -> None:
+        """Count jobs."""
+        self.states.update(state_label(job, now).lower() for job in jobs)
+        for name, count in Counter(job.name for job in jobs).items():
+            _count(self.tasks, name or "unnamed", count)
+        failed = (job for job in jobs if job.state == "dead" or (job.state == "pending" and job.attempts))
+        for error, count in Counter(job.last_error or job.reason for job in failed).items():
+            _count(self.errors, tracebacks.error_line(error or "worker lost"), count)
 
     def sections(self) -> dict[str, list[tuple[str, int]]]:
         """Return the most frequent values of each kind, followed by a total for the others."""
@@ -155,7 +157,7 @@ def describe_reasons(verb: str, reasons: Mapping[int, str]) -> list[str]:
     return [f"{verb} {describe_jobs(ids)} ({reason})." for reason, ids in by_reason.items()]
 
 
-def _count(counts: Counter[str], value: str) -> None:
+def _count(counts: Counter[str], value: str, count: int) -> None:
     """Count a value. Error messages can all be different, so beyond a limit, new ones are counted as the empty one."""
     value = value[:_MAX_VALUE_LENGTH]
-    counts[value if value in counts or len(counts) < _MAX_COUNTED_VALUES else ""] += 1
+    counts[value if value in counts or len(counts) < _MAX_COUNTED_VALUES else ""] += count

@@ -541,3 +541,21 @@ def test_erasing_a_group_frees_its_keys_and_rate_and_cancels_its_callbacks(store
     assert [batch.stats().finished_at is None for batch in batches] == [False, True]
     queue.enqueue_many([JobSpec(3, group=group) for group in "ab"])
     assert [job.group for job in queue.claim_batch("worker", 2)] == ["a"]
+
+
+def test_a_brief_listing_leaves_out_only_large_values(store: Any) -> None:
+    """Contract: Q19."""
+    queue = store.queue("brief", keep_done=60, backoff=60)
+    for settle in ("ack", "fail", "retry"):
+        queue.enqueue("payload", group=settle)
+        getattr(queue.claim_one(), settle)("text")
+    queue.enqueue("payload")
+    list_jobs = queue.context.engine.list_jobs
+
+    whole, brief = (list_jobs(RowFilter(), 10, None, False, is_brief)[0] for is_brief in (False, True))
+
+    assert [bool(job.failures) for job in whole] == [False, True, True, False]
+    assert brief == [
+        job._replace(payload="", result=None, failures=job.failures if job.state == "pending" else None)
+        for job in whole
+    ]

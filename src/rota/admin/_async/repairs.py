@@ -54,7 +54,7 @@ class RepairWorkflow(Action):
             if count := sum(batch.size for batch in repair.batches):
                 notes.append(f"This also replaces {pluralize(count, 'child job')}, whose results are deleted.")
         plan = Plan(summary=summary, notes=notes, scope=Scope({(self.queue, "dead"): [job.id]}, set(), died_at(job)))
-        plan.breakdown.add(job, store.session.engine.now())
+        plan.breakdown.add([job], store.session.engine.now())
         return plan
 
     async def apply(self, store: AsyncStore, plan: Plan) -> Outcome:

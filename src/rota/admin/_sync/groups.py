@@ -82,6 +82,8 @@ def _describe_queues(names: list[str]) -> str:
 class Erase(JobAction):
     """Erase a tenant. Unlike other actions, this also covers the jobs that arrive or change after the confirmation."""
 
+    reads_payloads = False
+
     @classmethod
     def of(cls, group: str) -> Erase:
         """Return the action for a group."""

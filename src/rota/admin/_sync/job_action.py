@@ -7,6 +7,8 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby
+from operator import attrgetter
 from typing import Any, ClassVar
 
 from rota.admin._sync import selecting
@@ -34,6 +36,9 @@ class JobAction(Action):
 
     equal_states: ClassVar[tuple[State, ...]] = ()
     """States between which a confirmed job may move, and still be changed."""
+
+    reads_payloads: ClassVar[bool] = True
+    """Whether `leave_out` needs whole jobs. If not, the plan's cost does not depend on their size."""
 
     @property
     @abstractmethod
@@ -75,13 +80,14 @@ class JobAction(Action):
                 plan.descendants[parent] = [(name, child.id) for name, child in children]
                 along |= {child.id: state_label(child, now).lower() for _, child in children}
             jobs = [job for job in jobs if job.id not in plan.left_out]
-            for job in jobs:
-                plan.scope.jobs.setdefault((queue.name, job.state), []).append(job.id)
-                plan.scope.last_death = max(plan.scope.last_death, died_at(job))
-                plan.breakdown.add(job, now)
+            for state, run in groupby(jobs, key=attrgetter("state")):
+                plan.scope.jobs.setdefault((queue.name, state), []).extend(map(attrgetter("id"), run))
+            plan.scope.last_death = max([plan.scope.last_death, *map(died_at, jobs)])
+            plan.breakdown.add(jobs, now)
             if self.reach in ("delete", "cancel", "erase"):
-                unfinished = [job for job in jobs if job.state != "done" and job.batch is not None]
-                children_of_others = workflows.needed_children(store.session, jobs)
+                members = [job for job in jobs if job.batch is not None]  # A workflow's children are among them.
+                unfinished = [job for job in members if job.state != "done"]
+                children_of_others = workflows.needed_children(store.session, members)
                 effects["children"] += len(children_of_others)
                 effects["members"] += sum(job.id not in children_of_others for job in unfinished)
 
@@ -103,7 +109,8 @@ class JobAction(Action):
             if confirmed is not None and ids is None:
                 ids = sorted(states)
             # A limit means the oldest jobs. Without one, new jobs could keep a scan in that order going.
-            for jobs in paging.select(queue, self.selection, ids, newest_first=self.selection.limit is None):
+            newest_first, brief = self.selection.limit is None, not self.reads_payloads
+            for jobs in paging.select(queue, self.selection, ids, newest_first=newest_first, brief=brief):
                 changed = [
                     job.id for job in jobs if confirmed and self._has_changed(job, states.get(job.id), confirmed)
                 ]

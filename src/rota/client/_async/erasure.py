@@ -79,7 +79,9 @@ async def _known_queues(session: OpenStore) -> list[BoundQueue]:
 async def _delete_jobs(queue: BoundQueue, group: str, along: set[int]) -> list[int]:
     """Delete a group's jobs that are not running. Return their IDs, and add their descendants' to `along`."""
     session, deleted = queue.session, []
-    async for jobs in paging.select(queue, Selection(queue.name, RowFilter(group=group)), newest_first=True):
+    async for jobs in paging.select(
+        queue, Selection(queue.name, RowFilter(group=group)), newest_first=True, brief=True
+    ):
         by_state = defaultdict[State, list[int]](list)
         for job in reversed(jobs):
             if not is_running(job, session.engine.now()):
@@ -98,7 +100,7 @@ async def _delete_jobs(queue: BoundQueue, group: str, along: set[int]) -> list[i
 
 
 async def _list_ids(queue: BoundQueue, group: str) -> list[int]:
-    chunks = paging.select(queue, Selection(queue.name, RowFilter(group=group)), newest_first=True)
+    chunks = paging.select(queue, Selection(queue.name, RowFilter(group=group)), newest_first=True, brief=True)
     return sorted([job.id async for jobs in chunks for job in jobs])
 
 

@@ -55,6 +55,7 @@ async def select(
     *,
     after: int | None = None,
     newest_first: bool = False,
+    brief: bool = False,
 ) -> AsyncIterator[list[JobRow]]:
     """Yield a queue's selected jobs in ID order, in chunks of at most `rules.CHUNK_SIZE`.
 
@@ -66,14 +67,16 @@ async def select(
         ids: Look only at these jobs, which are distinct and ascending. They take the place of `selection.ids`.
         after: Start after this ID.
         newest_first: Go by descending ID, so that jobs which arrive in the meantime cannot keep the scan going.
+        brief: The caller needs no payloads or results, nor the `failures` of finished jobs.
     """
+    brief = brief and not (selection.args or selection.search)
     remaining, size = units.MAX_INT32 if selection.limit is None else selection.limit, FIRST_PAGE_SIZE
     parts: list[list[int] | None] = [None] if ids is None else [*in_chunks(list(ids))]
     for part in reversed(parts) if newest_first else parts:
         where, cursor = selection.engine_filter._replace(ids=part), after
         while remaining:
             context.session.check_open()
-            arguments = where, min(size, remaining) if selection.is_exact else size, cursor, newest_first
+            arguments = where, min(size, remaining) if selection.is_exact else size, cursor, newest_first, brief
             rows, cursor = await runtime.call(context.session.engine, context.engine.list_jobs, *arguments)
             # The first jobs may be much smaller than the next ones, so pages grow in steps.
             size = page_size(rows, min(size * _PAGE_GROWTH, rules.CHUNK_SIZE)) if rows else size

@@ -80,7 +80,7 @@ def _known_queues(session: OpenStore) -> list[BoundQueue]:
 def _delete_jobs(queue: BoundQueue, group: str, along: set[int]) -> list[int]:
     """Delete a group's jobs that are not running. Return their IDs, and add their descendants' to `along`."""
     session, deleted = queue.session, []
-    for jobs in paging.select(queue, Selection(queue.name, RowFilter(group=group)), newest_first=True):
+    for jobs in paging.select(queue, Selection(queue.name, RowFilter(group=group)), newest_first=True, brief=True):
         by_state = defaultdict[State, list[int]](list)
         for job in reversed(jobs):
             if not is_running(job, session.engine.now()):
@@ -99,7 +99,7 @@ def _delete_jobs(queue: BoundQueue, group: str, along: set[int]) -> list[int]:
 
 
 def _list_ids(queue: BoundQueue, group: str) -> list[int]:
-    chunks = paging.select(queue, Selection(queue.name, RowFilter(group=group)), newest_first=True)
+    chunks = paging.select(queue, Selection(queue.name, RowFilter(group=group)), newest_first=True, brief=True)
     return sorted([job.id for jobs in chunks for job in jobs])
 
 

@@ -27,16 +27,26 @@ def find_key(store: StoreState, queue: QueueState, unique_key: str) -> int | Non
 
 
 def list_jobs(
-    store: StoreState, queue: QueueState, where: RowFilter, limit: int, after: int | None, newest_first: bool = False
+    store: StoreState,
+    queue: QueueState,
+    where: RowFilter,
+    limit: int,
+    after: int | None,
+    newest_first: bool = False,
+    brief: bool = False,
 ) -> tuple[list[JobRow], int | None]:
     """Return a page of matching jobs, and the cursor of the next page."""
     rows = []
     for examined, job in enumerate(scan(queue, where, after, newest_first), start=1):
         if matches(job, where):
-            rows.append(job.to_row())
+            rows.append(_without_values(job.to_row()) if brief else job.to_row())
         if len(rows) == limit or examined == rules.SEARCH_LIMIT:
             return rows, job.id
     return rows, None
+
+
+def _without_values(row: JobRow) -> JobRow:
+    return row._replace(payload="", result=None, failures=row.failures if row.finished_at is None else None)
 
 
 def scan(queue: QueueState, where: RowFilter, after: int | None = None, reverse: bool = False) -> Iterator[Job]:

@@ -1,5 +1,6 @@
 """Row types and SQL fragments shared by the operations."""
 
+from functools import partial
 from typing import Literal, NamedTuple
 
 from rota.engines.sqlite.database import Database, select_list
@@ -63,7 +64,8 @@ HOLDS_GROUP = f"EXISTS (SELECT 1 FROM rota_checkpoints WHERE job_id = id AND {IS
 HELD_KEY = "iif(key_until IS NULL AND claimed_at IS NOT NULL, NULL, rota_jobs.unique_key)"
 
 LIVE_JOB_COLUMNS = select_list(LiveJob._fields)
-LIVE_ROW = select_list(
+_live_row = partial(
+    select_list,
     JobRow._fields,
     state="iif(token IS NULL, 'pending', 'processing')",
     group=GROUP_NAME,
@@ -77,7 +79,8 @@ LIVE_ROW = select_list(
     cause="NULL",
     finished_at="NULL",
 )
-FINISHED_ROW = select_list(
+_finished_row = partial(
+    select_list,
     JobRow._fields,
     group="group_name",
     batch="batch_id",
@@ -86,6 +89,8 @@ FINISHED_ROW = select_list(
     claim_expires_at="NULL",
     token="NULL",
 )
+LIVE_ROW, FINISHED_ROW = _live_row(), _finished_row()
+BRIEF_ROWS = _live_row(payload="''"), _finished_row(payload="''", result="NULL", failures="NULL")
 
 
 def get_live_job(db: Database, queue: StoredQueue, job_id: int) -> LiveJob | None:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from rota.engines.sqlite.database import MAX_INTEGER, Database, to_json
 from rota.engines.sqlite.rows import (
+    BRIEF_ROWS,
     EXPIRED_LEASES,
     FINISHED_ROW,
     IDS,
@@ -63,17 +64,24 @@ class _Page(NamedTuple):
 
 
 def list_jobs(
-    db: Database, queue: StoredQueue, where: RowFilter, limit: int, after: int | None, newest_first: bool = False
+    db: Database,
+    queue: StoredQueue,
+    where: RowFilter,
+    limit: int,
+    after: int | None,
+    newest_first: bool = False,
+    brief: bool = False,
 ) -> tuple[list[JobRow], int | None]:
     """Return a page of matching jobs and the next page's cursor."""
     job_ids, cursor = find_ids(db, queue, where, limit, after, newest_first)
+    live, finished = BRIEF_ROWS if brief else (LIVE_ROW, FINISHED_ROW)
     rows = db.all(
-        f"""SELECT {LIVE_ROW} FROM rota_jobs WHERE id IN {IDS}
+        f"""SELECT {live} FROM rota_jobs WHERE id IN {IDS}
         UNION ALL
-        SELECT {FINISHED_ROW} FROM rota_finished_jobs WHERE id IN {IDS}""",
+        SELECT {finished} FROM rota_finished_jobs WHERE id IN {IDS}""",
         ids=to_json(job_ids),
     )
-    return [JobRow(*row) for row in sorted(rows, reverse=newest_first)], cursor
+    return list(map(JobRow._make, sorted(rows, reverse=newest_first))), cursor
 
 
 def find_ids(
