@@ -66,7 +66,8 @@ def fill(store: rota.Store, tenant: str, secret: str) -> None:
     queue.start_batch([rota.JobSpec(secret, group=tenant)], then=callback, when="settled")
     queue.start_batch([rota.JobSpec("shared", delay=HOUR)], then=callback)
     store.schedules.put(f"{tenant} digest", HOUR, rota.JobSpec(secret, group=tenant, queue="mail"))
-    queue.context.engine.configure_group(tenant, {"max_running": 3})
+    for name in "mail", "only an override":
+        store.configure(name, group=tenant, max_running=3)
     store.transport("events").publish(tenant, secret)
 
 
@@ -177,3 +178,14 @@ def test_a_group_is_paused_and_resumed_in_every_queue(store: rota.Store, operato
     assert "Resumed group 'acme' in" in operator(Request("resume --group acme", "resume", {"group": "acme"})).message
     assert [job.payload for name in "ab" for job in store.queue(name).claim_batch("worker", 9)] == [1, 3]
     assert len(store.audit_log()) == 2
+
+
+def test_the_api_pauses_and_resumes_a_group_in_every_queue(store: rota.Store) -> None:
+    queues = [store.queue(name) for name in "ab"]
+    for queue in queues:
+        queue.enqueue_many([rota.JobSpec(1, group="acme"), rota.JobSpec(2, group="globex")])
+
+    assert [store.pause(group="acme") for _ in range(2)] == [True, False]
+    assert [job.group for queue in queues for job in queue.claim_batch("worker", 9)] == ["globex"] * 2
+    assert [store.resume(group="acme") for _ in range(2)] == [True, False]
+    assert [job.group for queue in queues for job in queue.claim_batch("worker", 9)] == ["acme"] * 2

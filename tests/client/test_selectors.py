@@ -18,10 +18,10 @@ OWNERS = (rota.App, rota.Store, rota.Queue, rota.Batch, rota.Result, rota.Transa
 
 READS = {
     "App": "by_name health",
-    "Store": "as_async as_sync audit_log batch batches diagnostics get_job limits listen metric_totals metrics now "
-    "outbox overview queue queues search transaction transport workers workflows",
-    "Queue": "dead_letters explain failures find_key get_job groups jobs logs options peek result stats steps stream "
-    "watch",
+    "Store": "as_async as_sync audit_log batch batches diagnostics get_job get_pause limits listen metric_totals "
+    "metrics now outbox overview queue queues search transaction transport workers workflows",
+    "Queue": "dead_letters explain failures find_key get_job groups jobs logs options overrides peek result stats "
+    "steps stream watch",
     "Batch": "stats",
     "Result": "aget arecord astream awatch get record stream watch",
     "Schedules": "get list next",
@@ -38,8 +38,10 @@ WITHOUT_TARGET = {
 }
 # For each remaining method: valid values for its selectors, and the names of its other parameters.
 CHANGES: dict[str, tuple[dict[str, Any], str]] = {
-    "Store.configure": ({"queue": "mail"}, "queue_options"),
+    "Store.configure": ({"queue": "mail", "group": "ada"}, "queue_options"),
     "Store.erase_group": ({"group": "ada"}, ""),
+    "Store.pause": ({"group": "ada"}, "reason until wait"),
+    "Store.resume": ({"group": "ada"}, ""),
     "Store.set_limit": ({"name": "api"}, "max_running rate"),
     "Queue.ack_batch": ({"jobs_or_ids": [1], "worker_id": "worker"}, "tx"),
     "Queue.cancel": ({"id": 1}, ""),
@@ -47,12 +49,16 @@ CHANGES: dict[str, tuple[dict[str, Any], str]] = {
     "Queue.heartbeat_batch": ({"jobs": []}, "extend"),
     "Queue.pause": ({"group": "ada"}, "reason until"),
     "Queue.purge": ({"state": "dead", "group": "ada", "where": rota.DeadLetterFilter(), "ids": [1]}, ""),
-    "Queue.redrive": ({"ids": [1], "where": rota.DeadLetterFilter()}, "limit rate dry_run position"),
+    "Queue.redrive": (
+        {"ids": [1], "where": rota.DeadLetterFilter()},
+        "limit rate dry_run position step value from_step",
+    ),
     "Queue.request_cancel": ({"id": 1}, "force tx"),
     "Queue.resume": ({"group": "ada"}, ""),
     "Queue.run_now": ({"id": 1}, ""),
     "Queue.signal": ({"id": 1, "name": "paid"}, "value tx"),
     "Queue.sweep_expired": ({}, ""),
+    "Queue.update": ({"ids": [1], "where": rota.JobFilter()}, "payload priority run_at max_attempts move_to dry_run"),
     "Batch.cancel": ({}, ""),
     "Result.cancel": ({}, "force tx"),
     "Result.acancel": ({}, "force tx"),
@@ -67,7 +73,11 @@ CHANGES: dict[str, tuple[dict[str, Any], str]] = {
     "StoredTransport.ack_batch": ({"leases": []}, "tx"),
     "StoredTransport.nack": ({"lease": None}, "delay tx"),
 }
-REQUIRED = {"Queue.signal": {"value": 1}, "Schedules.put": {"when": 60, "item": rota.JobSpec("x")}}
+REQUIRED = {
+    "Queue.update": {"priority": 1},
+    "Queue.signal": {"value": 1},
+    "Schedules.put": {"when": 60, "item": rota.JobSpec("x")},
+}
 
 
 def test_every_parameter_of_a_changing_call_is_a_selector_or_known_not_to_be() -> None:
@@ -125,7 +135,7 @@ def test_none_is_refused_and_changes_nothing(
         queue.pause()
     before = snapshot()
     calls = [CHANGES[call][0] | {selector: None}]
-    if name in ("purge", "redrive"):  # All of their selectors are optional.
+    if name in ("purge", "redrive", "update"):  # All of their selectors are optional.
         calls.append({selector: None})
 
     for arguments in calls:
