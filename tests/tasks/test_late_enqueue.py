@@ -30,6 +30,7 @@ atexit.register(send) if when == "atexit" else threading.Thread(target=send).sta
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
 @pytest.mark.parametrize("how", ["sync", "async"])
 @pytest.mark.parametrize("when", ["atexit", "thread"])

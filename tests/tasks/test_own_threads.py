@@ -88,12 +88,14 @@ def evaluate(folder: Path, setup: str, expression: str) -> tuple[str, list[int]]
     return process.stdout.strip(), [int(line) for line in WARNING.findall(process.stderr)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("setup", ["", DICT_CONFIG], ids=["default", "dictConfig"])
 @pytest.mark.parametrize("task", TASKS)
 def test_a_thread_gets_id_0_and_one_warning(tmp_path: Path, task: str, setup: str) -> None:
     assert evaluate(tmp_path, setup, f"run({task})") == ("[0, 0, 0]", [JOB_ID_LINE])
 
 
+@pytest.mark.long
 def test_each_call_site_is_reported_once_for_all_jobs(tmp_path: Path) -> None:
     setup = """
 @app.task
@@ -105,6 +107,7 @@ def elsewhere() -> bool:
     assert lines == [JOB_ID_LINE, len((SHOP + setup).splitlines())]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("task", TASKS)
 def test_a_job_that_is_passed_to_a_thread_works_there(tmp_path: Path, task: str) -> None:
     """This is the advice of the warning and of the guides."""
@@ -130,6 +133,7 @@ def observe():
     assert evaluate(tmp_path, setup, "observe()") == ("(True, 0.5, True)", [])
 
 
+@pytest.mark.long
 def test_a_log_filter_is_not_warned(tmp_path: Path) -> None:
     setup = """
 @app.task
@@ -140,6 +144,7 @@ def log_in_thread() -> list[int]:
     assert evaluate(tmp_path, JOB_FILTER + setup, "run(log_in_thread)") == ("[0, 0, 0]", [JOB_ID_LINE])
 
 
+@pytest.mark.long
 def test_to_thread_and_parallel_steps_have_their_job(tmp_path: Path) -> None:
     setup = """
 @app.task
@@ -153,6 +158,7 @@ def parallel() -> bool:
     assert evaluate(tmp_path, setup, "run(to_thread), run(parallel)") == ("True True", [])
 
 
+@pytest.mark.long
 def test_a_direct_call_is_not_warned_while_no_job_is_running(tmp_path: Path) -> None:
     """A unit test may call a task, threads and all, after other tests have run jobs."""
     setup = """
@@ -173,6 +179,7 @@ def run_other_tests():
     assert evaluate(tmp_path, setup, "run_other_tests(), job_id(), sync_task()") == ("4 0 [0, 0, 0]", [])
 
 
+@pytest.mark.long
 def test_the_main_thread_and_rotas_threads_are_not_warned_beside_a_job(tmp_path: Path) -> None:
     setup = """
 is_running, may_end = threading.Event(), threading.Event()
@@ -194,6 +201,7 @@ def call_beside_a_job():
     assert evaluate(tmp_path, setup, "call_beside_a_job()") == ("[0, 0]", [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error", ["OSError", "SystemExit"])
 def test_a_log_filter_that_raises_changes_no_outcome(tmp_path: Path, error: str) -> None:
     setup = f"""

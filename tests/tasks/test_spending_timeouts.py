@@ -84,6 +84,7 @@ def check(executor: str, program: str, arguments: Callable[[float], dict[str, An
     assert seen == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hangs", [False, True], ids=["succeeds", "hangs"])
 @EVERY_EXECUTOR
 def test_waits_in_a_loop_do_not_count(executor: str, hangs: bool) -> None:
@@ -96,6 +97,7 @@ def test_a_long_wait_keeps_pausing_the_timeout(executor: str) -> None:
     check(executor, "loop", lambda timeout: {"waits": [0, PAUSE_AHEAD + 2 * timeout]}, paid=2, hangs=False)
 
 
+@pytest.mark.long
 @EVERY_EXECUTOR
 def test_a_tasks_own_consumers_wait_instead_of_being_refused(executor: str) -> None:
     check(executor, "fan out", lambda timeout: {"wait": 2 * timeout, "consumers": 1}, paid=2, hangs=False)

@@ -40,6 +40,7 @@ def run(*arguments: str, folder: Path) -> None:
     assert ended.returncode == 0, ended.stdout + ended.stderr
 
 
+@pytest.mark.long
 def test_the_url_can_be_changed(tmp_path: Path) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\nrota_url = memory://from-the-settings\n")
     (tmp_path / "test_mine.py").write_text(TESTS)

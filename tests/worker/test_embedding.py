@@ -71,6 +71,7 @@ def test_signal_ends_a_program_whose_other_work_is_in_a_thread(tmp_path: Path) -
     assert run(tmp_path, "await app.arun()", before=before) == (-signal.SIGTERM, {"sent"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "main",
     [

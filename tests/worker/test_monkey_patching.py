@@ -56,6 +56,7 @@ def test_patched_worker_claims_no_job(store: rota.Store, url: str, tmp_path: Pat
     assert (job.state, job.attempts) == ("pending", 0)
 
 
+@pytest.mark.long
 @PATCHES
 def test_worker_runs_if_only_the_web_process_patches(store: rota.Store, url: str, tmp_path: Path, patch: str) -> None:
     """This is the error's advice. The worker may still import gevent or eventlet."""
@@ -71,18 +72,21 @@ def test_worker_runs_if_only_the_web_process_patches(store: rota.Store, url: str
     assert is_empty(store.queue())
 
 
+@pytest.mark.long
 def test_worker_is_refused_if_gevent_patches_only_threads(url: str, tmp_path: Path) -> None:
     write_files(tmp_path, {"shop.py": SHOP.format(url=url), "library.py": GEVENT.replace("patch_all", "patch_thread")})
 
     assert_refused(tmp_path, *WORKERS["patched first"])
 
 
+@pytest.mark.long
 def test_patched_process_can_drain(url: str, tmp_path: Path) -> None:
     write_files(tmp_path, {"shop.py": SHOP.format(url=url), "library.py": GEVENT})
 
     assert run_python(tmp_path, "-c", "import library, shop; shop.greet.enqueue(); shop.app.drain()") == "hello\n"
 
 
+@pytest.mark.long
 def test_djangos_command_refuses_a_task_module_that_patches(url: str, tmp_path: Path) -> None:
     backend = {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": {"url": url, "modules": ["library"]}}
     # On Python 3.11, gevent's search for locks evaluates Django's lazy admin site, which raises unless it is installed.

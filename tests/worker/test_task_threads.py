@@ -76,6 +76,7 @@ def work(folder: Path, task: str, grace: float) -> subprocess.CompletedProcess[s
     return subprocess.run(command, cwd=folder, check=False, capture_output=True, text=True, timeout=WAIT_TIMEOUT)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("task", ["plain", "nested", "coroutine", "child"])
 def test_exit_waits_for_a_thread_which_can_still_enqueue(tmp_path: Path, task: str) -> None:
     done = work(tmp_path, task, grace=600)
@@ -83,11 +84,13 @@ def test_exit_waits_for_a_thread_which_can_still_enqueue(tmp_path: Path, task: s
         assert (done.returncode, store.queue("later").stats().pending) == (0, 1), done.stderr
 
 
+@pytest.mark.long
 def test_endless_thread_is_named_when_the_grace_period_ends(tmp_path: Path) -> None:
     done = work(tmp_path, "endless", grace=0.2)
     assert (done.returncode, "without waiting for these threads: mailer" in done.stderr) == (0, True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("task", "status"), [("harmless", 0), ("impatient", 143)])
 def test_exit_waits_for_no_daemon_or_idle_pool_nor_after_a_second_signal(
     tmp_path: Path, task: str, status: int

@@ -34,6 +34,7 @@ def test_no_job_is_lost_and_the_suggested_command_works(shell: Shell) -> None:
     assert {job["state"] for job in shell.line(f"{command} --json").json} == {"done"}
 
 
+@pytest.mark.long
 def test_interrupted_demo_stops_its_workers(shell: Shell) -> None:
     demo = shell.start("demo")
     children = psutil.Process(demo.pid).children

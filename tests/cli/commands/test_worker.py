@@ -368,6 +368,7 @@ def test_import_error_shows_the_apps_traceback(shell: Shell, line: str) -> None:
     assert result.err.splitlines()[-1].startswith("Error: importing tasks failed: ")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "body"),
     [

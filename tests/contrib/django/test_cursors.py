@@ -360,6 +360,7 @@ print(failed.record().last_error, cursors.get(0), sep="; ")
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("returns_connection", [False, True])
 @pytest.mark.parametrize("max_age", [0, None])
 def test_with_a_third_party_pool_a_job_keeps_its_error_and_leaves_no_cursor(

@@ -84,6 +84,7 @@ def test_a_job_waits_for_the_lock_while_an_import_commits(evaluate: Evaluate, mo
     assert results == list(outcomes.values())
 
 
+@pytest.mark.long
 def test_other_errors_are_not_retried(evaluate: Evaluate) -> None:
     setup = "results = [write_bad_json.enqueue(starts_locked) for starts_locked in (False, True)]; app.drain()"
 
@@ -92,24 +93,29 @@ def test_other_errors_are_not_retried(evaluate: Evaluate) -> None:
     assert errors == [["malformed JSON"], ["database is locked", "malformed JSON"]]
 
 
+@pytest.mark.long
 def test_nothing_is_retried_outside_a_job(evaluate: Evaluate) -> None:
     outcome = evaluate("lose_the_lock('holder finishes')", setup="app.drain()", database=NO_BUSY_TIMEOUT)
 
     assert outcome == ["database is locked", 1]
 
 
+@pytest.mark.long
 def test_nothing_pauses_outside_a_job(evaluate: Evaluate) -> None:
     assert "pause" not in evaluate(f"trace({IMPORT})", setup=f"trace.enqueue({IMPORT}); app.drain()")
 
 
+@pytest.mark.long
 def test_nothing_pauses_with_a_separate_store(evaluate: Evaluate) -> None:
     assert "pause" not in evaluate(f"run(trace, {IMPORT})", url="sqlite:///jobs.db")
 
 
+@pytest.mark.long
 def test_nothing_pauses_on_postgresql(evaluate: Evaluate, warm_postgres_url: str) -> None:
     assert "pause" not in evaluate(f"run(trace, {IMPORT})", database=database_settings(warm_postgres_url))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["test.db", ":memory:"])
 def test_nothing_pauses_on_a_test_database(evaluate: Evaluate, name: str) -> None:
     setup = f"""

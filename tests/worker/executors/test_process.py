@@ -144,6 +144,7 @@ def test_burst_outlasts_the_pause_that_leaves_a_job_to_other_workers(monkeypatch
     assert [record(result).state for result in results] == ["done", "done"]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("keep_waiting_jobs")
 def test_job_without_a_child_passes_its_slot_to_a_prefetched_job(
     running: Callable[..., WorkerThread], monkeypatch: pytest.MonkeyPatch
@@ -162,6 +163,7 @@ def test_job_without_a_child_passes_its_slot_to_a_prefetched_job(
     until(lambda: counts(app) == {"acked": 101, "released": slots - 1})
 
 
+@pytest.mark.long
 def test_import_error_in_a_child_stops_the_worker_without_consuming_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ROTA_TEST_BROKEN", "1")
     jobs = [act.enqueue("return", number) for number in range(3)]
