@@ -258,3 +258,24 @@ def test_an_outage_that_the_audit_log_cannot_record_is_reported(
 
     assert len(store.queue("q").jobs()) == 1
     assert "Some jobs may have been changed. This could not be written to the audit log." in message
+
+
+def test_redriving_a_parent_shows_and_audits_its_dead_children(store: rota.Store, operator: Operator) -> None:
+    """Contract: F8."""
+    app = rota.App(store)
+
+    @app.task(name="page", queue="pages")
+    def page(number: int) -> None:
+        if number:
+            raise rota.Fail("down")
+
+    parent = app.task(name="book")(lambda: rota.current_job().gather("all", [page.item(n) for n in range(3)])).enqueue()
+    app.drain(raises=False)
+    children = [job.id for job in store.queue("pages").dead_letters()]
+
+    fields = {"queue": "default", "all": 1, "as_of": store.now()}
+    report = operator(Request("redrive default --all", "redrive", fields))
+
+    assert "This also redrives 2 child jobs (2 dead)." in report.confirmation
+    assert "Also requeued 2 child jobs." in report.message
+    assert store.audit_log()[0].ids == [parent.id, *children]

@@ -19,6 +19,7 @@ from rota.testing import ManualClock
 from .conftest import Operator, Request
 
 QUEUES = ("a", "b")
+MOVED = "c"
 ERRORS = ("refused", "declined")
 HOUR = 3_600
 ROUNDS = 8
@@ -60,7 +61,7 @@ class World:
         app.drain(raises=False)
 
     def jobs(self) -> Jobs:
-        found = [job for name in QUEUES for job in self.store.queue(name).jobs(limit=1_000)]
+        found = [job for name in (*QUEUES, MOVED) for job in self.store.queue(name).jobs(limit=1_000)]
         return {job.id: job for job in found if job.name != WAKE_TASK}
 
     def change(self, count: int) -> None:
@@ -97,7 +98,10 @@ class World:
 
 def random_case(world: World, jobs: Jobs) -> Case:
     rng, now = world.rng, world.store.now()
-    action, queue = rng.choice(["purge", "purge", "redrive", "run-now", "cancel"]), rng.choice(QUEUES)
+    action, queue = (
+        rng.choice(["purge", "purge", "redrive", "run-now", "cancel", "update", "update"]),
+        rng.choice(QUEUES),
+    )
     rules: list[Callable[[JobRecord], bool]] = [lambda job: job.queue == queue]
     if action == "redrive":
         rules.append(lambda job: job.state == "dead")
@@ -105,6 +109,12 @@ def random_case(world: World, jobs: Jobs) -> Case:
         rules.append(lambda job: job.state == "pending" and job.run_at > now and not is_suspended(job))
     elif action == "cancel":
         rules.append(lambda job: job.state in ("pending", "processing"))
+    changes: dict[str, Any] = {}
+    if action == "update":
+        changes = rng.choice([{"priority": rng.randrange(1, 10**6)}, {"move_to": MOVED}])
+        rules.append(lambda job: job.state in ("pending", "dead"))
+        rules.append(lambda job: "priority" in changes or can_move(job))
+    change = "".join(f" --{name.replace('_', '-')} {value}" for name, value in changes.items())
 
     def selects(job: JobRecord) -> bool:
         return all(rule(job) for rule in rules)
@@ -114,13 +124,13 @@ def random_case(world: World, jobs: Jobs) -> Case:
         known = [job.id for job in jobs.values() if action != "cancel" or job.name != "parent"]
         ids = rng.sample([*known, 10**9], min(len(known) + 1, 9))
         rules.append(lambda job: job.id in ids)
-        command = f"{action} {queue} {' '.join(map(str, ids))}"
-        return Case(Request(command, action, {"queue": queue, "id": ids}), selects, is_bulk=False)
+        command = f"{action} {queue} {' '.join(map(str, ids))}{change}"
+        return Case(Request(command, action, {"queue": queue, "id": ids, **changes}), selects, is_bulk=False)
 
     states = {"purge": [None, "pending", "processing", "done", "dead"], "run-now": ["scheduled", "retrying"]}
-    states["cancel"] = ["pending", "processing"]
+    states |= {"cancel": ["pending", "processing"], "update": ["pending", "dead"]}
     state, group = rng.choice(states.get(action, ["dead"])), rng.choice([None, None, "g"])
-    error = rng.choice([None, "declined"]) if state in ("dead", "retrying") else None
+    error = rng.choice([None, "declined"]) if state in ("dead", "retrying") and not changes else None
     rules.append(lambda job: group in (None, job.group) and (error is None or error in (job.last_error or "")))
     if action == "run-now":
         rules.append(lambda job: bool(job.attempts) == (state == "retrying"))
@@ -138,7 +148,13 @@ def random_case(world: World, jobs: Jobs) -> Case:
         rules.append(rule)
     options = " ".join(f"--{name} {value}" for name, value in filters.items()).replace("--from", "--since")
     command = f"{action} {queue} {options.replace('--state dead', '--all') if action == 'redrive' else options}"
-    return Case(Request(command, action, {"queue": queue, "all": 1, "as_of": now, **filters}), selects, is_bulk=True)
+    fields = {"queue": queue, "all": 1, "as_of": now, **filters, **changes}
+    return Case(Request(command + change, action, fields), selects, is_bulk=True)
+
+
+def can_move(job: JobRecord) -> bool:
+    """Workflows and their children stay. Moved jobs are deleted after each round, so their keys are free."""
+    return job.name not in ("parent", "child")
 
 
 def random_filter(rng: random.Random, jobs: Jobs, *, has_times: bool) -> tuple[str, str, Callable[[JobRecord], bool]]:
@@ -161,7 +177,7 @@ def is_suspended(job: JobRecord) -> bool:
 
 def version(job: JobRecord | None) -> object:
     """Return what an action can change about a job. A parent is also woken when its last child is deleted."""
-    return job and (job.state, job.attempts, job.died_at, is_suspended(job) or job.run_at)
+    return job and (job.queue, job.state, job.attempts, job.died_at, job.priority, is_suspended(job) or job.run_at)
 
 
 @pytest.mark.parametrize("seed", [5, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(6, 14))])
@@ -169,6 +185,7 @@ def test_an_action_does_what_it_says(store: rota.Store, clock: ManualClock, oper
     world, changes = World(store, clock, random.Random(seed)), 0
     for _ in range(ROUNDS):
         changes += check_action(world, operator)
+        store.queue(MOVED).purge()
         world.change(4)
     assert changes
 
@@ -190,8 +207,10 @@ def check_action(world: World, operator: Operator) -> int:
     children = {job.id for job in shown.values() if job.parent and job.parent[1] in planned}
     touched = {job_id for job_id in before.keys() | after if version(before.get(job_id)) != version(after.get(job_id))}
     if report.confirmation and case.is_bulk and planned:
-        assert re.search(rf"(?i)(delete|retry|make|cancel) {len(planned)} (\w+ )?job", report.confirmation), context
-    assert touched <= planned | (children if case.request.action == "purge" else set()), context
+        assert re.search(
+            rf"(?i)(delete|retry|make|cancel|update|move) {len(planned)} (\w+ )?job", report.confirmation
+        ), context
+    assert touched <= planned | (children if case.request.action in ("purge", "redrive") else set()), context
     assert touched >= {job_id for job_id in planned if shown[job_id] == before.get(job_id)}, context
     for job_id in touched & planned if case.request.action != "cancel" else ():
         assert (before[job_id].state, before[job_id].died_at) == (shown[job_id].state, shown[job_id].died_at), context

@@ -23,6 +23,8 @@ from support.cli import Cli, Result, Shell, Terminal
 def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     if request.param == "postgresql":
         return str(request.getfixturevalue("postgres_url"))
+    if request.param == "valkey":
+        return str(request.getfixturevalue("valkey_url"))
     return f"sqlite:///{shutil.copy(request.getfixturevalue('new_sqlite_store'), tmp_path / 'rota.db')}"
 
 

@@ -1,4 +1,4 @@
-"""Updating stored jobs, and moving them to another queue."""
+"""Updating stored jobs, moving them to another queue, and the operations that repair a workflow."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from conformance.suite.fixtures import claimed, drain
 from rota import JobFilter, JobSpec
 from rota.engines.protocol import Engine
 from rota.model import rules
-from rota.model.rows import ClaimRequest, JobUpdate, OutputRow, Settlement
+from rota.model.checkpoints import STARTED, WAKE_HEADER
+from rota.model.rows import ClaimRequest, JobUpdate, NewBatch, NewJob, OutputRow, Settlement
 from rota.testing.clock import ManualClock
 
 EVERY_JOB = JobFilter()
@@ -207,3 +208,52 @@ def test_move_refuses_partitioned_queues(store: Any, queue: Any) -> None:
         job_id = source.enqueue(1)
         with pytest.raises(ValueError, match="another shard"):
             source.update([job_id], move_to=name)
+
+
+def test_repair_changes_checkpoints_and_redrives_in_one_step(queue: Any, engine: Engine, clock: ManualClock) -> None:
+    """Contract: F17."""
+    job_id, handle, names = queue.enqueue("flow"), engine.queue("mail", {}), ["step:a", "step:b", "step:c"]
+    for name in STARTED, "step:a", "step:b":
+        handle.signal(job_id, name, "old")
+    assert queue.claim_one().fail("first")
+    stale = handle.get(job_id)
+    clock.advance(1)
+    queue.redrive([job_id])
+    assert queue.claim_one().fail("second")
+    values = {"step:b": None, "step:c": "new"}
+
+    assert handle.repair(stale, values) is None
+    assert (handle.get(job_id).state, handle.checkpoint_values(job_id, names)) == ("dead", ["old", "old", None])
+    assert handle.repair(handle.get(job_id), values).id == job_id
+
+    assert (claimed(queue), handle.checkpoint_values(job_id, names)) == (["flow"], ["old", None, "new"])
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_reopened_batch_signals_its_parent_again(
+    store: Any, queue: Any, engine: Engine, clock: ManualClock, is_deleted: bool
+) -> None:
+    """Contract: F8."""
+    parent, handle = store.queue("parents").enqueue("flow"), engine.queue("mail", {})
+
+    def waking(name: str) -> NewBatch:
+        headers = f'{{"{WAKE_HEADER}": "{parent} {name}"}}'
+        return NewBatch("parents", {}, NewJob("0", rules.DEFAULT_JOB_OPTIONS, headers=headers), "settled")
+
+    def signalled() -> set[str]:
+        return {row.name for row in engine.queue("parents", {}).checkpoints([parent])}
+
+    batch_id = handle.start_batch([NewJob("1", rules.DEFAULT_JOB_OPTIONS)] * 2, waking("first"))
+    assert all(job.fail("broken") for job in queue.claim_batch("worker", 2))
+    clock.advance(rules.BATCH_RETENTION / 1e6 if is_deleted else 0)
+    engine.batches.maintain()
+    assert (engine.batches.get(batch_id) is None) == is_deleted
+    queue.redrive(where=rota.DeadLetterFilter())
+
+    handle.reopen_batch(batch_id, 2, waking("second"))
+    assert queue.claim_one().ack()
+    assert signalled() == {"first"}
+    assert queue.claim_one().ack()
+    assert signalled() == {"first", "second"}
+    handle.reopen_batch(batch_id, 2, waking("third"))
+    assert signalled() == {"first", "second", "third"}

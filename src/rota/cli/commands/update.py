@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -15,6 +15,9 @@ from rota.cli.context import CliContext
 from rota.cli.errors import CommandError
 from rota.client.changes import Changes
 from rota.serialization.arguments import TypedIn, parse_assignment
+
+if TYPE_CHECKING:
+    from rota.tasks.registry import Registry
 
 
 @options.command()
@@ -73,6 +76,8 @@ def update(
     changes = Changes.of(edit, priority, run_at, max_attempts, move_to)
     if changes.is_empty:
         raise click.UsageError("expected at least one of --set, --priority, --run-at, --max-attempts and --move-to")
+    if move_to is not None:
+        _check_declared_options(ctx, move_to)
     selection = actions.select(ctx, queue, ids, filters, states=() if ids or filters["state"] else ("pending", "dead"))
     action, ask = Update(selection, changes), not ids and not yes
     if dry_run:
@@ -84,16 +89,34 @@ def update(
         raise CommandError("every job that matched was left alone")
 
 
+def _load_registry(ctx: CliContext, target: str) -> Registry:
+    ctx.address  # noqa: B018 (conflicting store options are reported first)
+    app = apps.load_app(target)
+    apps.import_tasks(app, target)
+    return apps.registry(app)
+
+
+def _check_declared_options(ctx: CliContext, queue: str) -> None:
+    """Refuse a queue that the app has yet to make ordered or partitioned, which it cannot once there are jobs."""
+    if ctx.selected_app is None:
+        return
+    stored = ctx.store.queue(queue).options()
+    for name, value in _load_registry(ctx, ctx.selected_app).fixed_options(queue).items():
+        if stored[name] != value:
+            raise ValueError(
+                f"the app declares {name}={value} for queue {queue!r}, but that is not stored yet: start a worker for "
+                "that queue first"
+            )
+
+
 def _signature_finder(ctx: CliContext) -> Callable[[str | None], Signature | None]:
     if ctx.selected_app is None:
         return lambda name: None
-    ctx.address  # noqa: B018 (conflicting store options are reported first)
-    app = apps.load_app(ctx.selected_app)
-    apps.import_tasks(app, ctx.selected_app)
+    registry = _load_registry(ctx, ctx.selected_app)
 
     @cache
     def find(name: str | None) -> Signature | None:
-        if task := apps.registry(app).find(name):
+        if task := registry.find(name):
             return task.signature
         if name is not None:
             output.warn(f"found no @app.task {name!r} in {ctx.selected_app}, so its arguments are not checked.")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Literal, get_args
 
-from rota.client._async import cancellation, runtime, workflows
+from rota.client._async import cancellation, redrives, runtime, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.engines.base.bulk import in_chunks
 from rota.model.checkpoints import ChildBatch, Children
@@ -38,6 +38,8 @@ async def _batches(queue: BoundQueue, ids: list[int], reach: Reach) -> list[tupl
         return [
             (parent, batch, {"pending", "processing"}) for parent, batch in await cancellation.open_gathers(queue, ids)
         ]
+    if reach == "redrive":
+        return [(parent, batch, {"dead"}) for parent, batch in await redrives.open_batches(queue, ids)]
     # This follows `workflows.clean_up`, which does the deleting.
     engine = queue.session.engine
     gathers = await runtime.call(engine, queue.engine.checkpoints, ids, "children:")

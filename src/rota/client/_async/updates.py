@@ -93,8 +93,9 @@ async def objections(queue: BoundQueue, jobs: Sequence[JobRow], changes: Changes
     for row in await runtime.call(engine, queue.engine.checkpoints, [job.id for job in jobs]):
         reasons[row.job_id] = "a workflow, whose signals and children are addressed to this queue"
     for job in jobs:
-        is_taken = job.unique_key is not None and await runtime.call(engine, target.find_key, job.unique_key)
-        if is_taken and await runtime.call(engine, queue.engine.find_key, job.unique_key or "") == job.id:
+        if job.unique_key is None or await runtime.call(engine, target.find_key, job.unique_key) is None:
+            continue
+        if await runtime.call(engine, queue.engine.find_key, job.unique_key) == job.id:
             reasons.setdefault(job.id, f"its unique key is held in queue {changes.move_to!r}")
     return reasons
 

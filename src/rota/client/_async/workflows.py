@@ -283,7 +283,7 @@ async def timeline(context: BoundQueue, job_id: int) -> list[Step]:
             steps.append(await _describe_gather(session, name, stored))
         elif row.name not in failed_loops and (step := timelines.describe(session, row, stored)):
             steps.append(step)
-    return sorted(steps, key=lambda step: (step.at, step.state == "waiting"))
+    return sorted(steps, key=lambda step: (step.at, step.state == "waiting", step.state == "failed"))
 
 
 async def _describe_gather(session: OpenStore, name: str, stored: Mapping[str, CheckpointRow]) -> Step:

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Literal, get_args
 
-from rota.client._sync import cancellation, runtime, workflows
+from rota.client._sync import cancellation, redrives, runtime, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.engines.base.bulk import in_chunks
 from rota.model.checkpoints import ChildBatch, Children
@@ -37,6 +37,8 @@ def _batches(queue: BoundQueue, ids: list[int], reach: Reach) -> list[tuple[int,
     """Return each batch of children, with its parent's ID and the states in which its members are affected."""
     if reach == "cancel":
         return [(parent, batch, {"pending", "processing"}) for parent, batch in cancellation.open_gathers(queue, ids)]
+    if reach == "redrive":
+        return [(parent, batch, {"dead"}) for parent, batch in redrives.open_batches(queue, ids)]
     # This follows `workflows.clean_up`, which does the deleting.
     engine = queue.session.engine
     gathers = runtime.call(engine, queue.engine.checkpoints, ids, "children:")

@@ -135,7 +135,7 @@ def plan_repair(
         return None
     stored = workflows.load(queue, job_id)
     if step is None:
-        return job, repairs.rewind(job, stored, validation.name(from_step, "from_step"))
+        return job, repairs.rewind(job, stored, validation.name(from_step or "", "from_step"))
     try:
         # Checkpoints are encoded like the payload. If that is encrypted, its step must not be stored as plain text.
         if not isinstance(decode_arguments(queue.codec, job.payload), dict) and job.name and session.codec is None:

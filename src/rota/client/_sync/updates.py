@@ -94,8 +94,9 @@ def objections(queue: BoundQueue, jobs: Sequence[JobRow], changes: Changes) -> d
     for row in runtime.call(engine, queue.engine.checkpoints, [job.id for job in jobs]):
         reasons[row.job_id] = "a workflow, whose signals and children are addressed to this queue"
     for job in jobs:
-        is_taken = job.unique_key is not None and runtime.call(engine, target.find_key, job.unique_key)
-        if is_taken and runtime.call(engine, queue.engine.find_key, job.unique_key or "") == job.id:
+        if job.unique_key is None or runtime.call(engine, target.find_key, job.unique_key) is None:
+            continue
+        if runtime.call(engine, queue.engine.find_key, job.unique_key) == job.id:
             reasons.setdefault(job.id, f"its unique key is held in queue {changes.move_to!r}")
     return reasons
 
