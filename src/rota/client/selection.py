@@ -107,12 +107,7 @@ class Selection:
         **others: Any,
     ) -> Selection:
         """Validate the fields of a filter, where `None` matches anything. `others` are attributes of this class."""
-        # An unset variable must not select, and perhaps purge, everything.
-        for label, value in {"error": error, "cause": cause, "headers": headers, "args": args}.items():
-            if value in ("", {}):
-                raise ValueError(
-                    f"{label} must not be empty: if it comes from a variable, check that the variable is set"
-                )
+        _check_sizes(error=error, cause=cause, headers=headers, args=args)
         where = options.job_filter(state, group, name, batch)._replace(
             reason=None if reason is None else validation.one_of(reason, "reason", get_args(Reason)),
             cause=clean_error(cause, "cause"),
@@ -221,6 +216,16 @@ class Selection:
 def died_at(job: JobRow) -> int:
     """Return when a job was dead-lettered, or 0 if it is not dead."""
     return job.finished_at or 0 if job.state == "dead" else 0
+
+
+def _check_sizes(**filters: object) -> None:
+    for name, value in filters.items():
+        if value in ("", {}):  # An unset variable must not select, and perhaps purge, everything.
+            raise ValueError(f"{name} must not be empty: if it comes from a variable, check that the variable is set")
+        if isinstance(value, str) and (size := validation.utf8_size(value)) > validation.MAX_FILTER_BYTES:
+            raise ValueError(
+                f"{name} must have at most {validation.MAX_FILTER_BYTES} bytes, got {size}: no stored error is longer"
+            )
 
 
 def _checked_args(args: Mapping[str, Any] | None) -> dict[str, Any]:

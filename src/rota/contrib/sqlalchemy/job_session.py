@@ -44,7 +44,7 @@ class Database:
         asked, answer = self._last_answer
         if asked != question:
             try:
-                store.scope(session, is_async=False, read_only=True).bind(job.context.engine).get(job.claim.id)
+                store.write_target(session, is_async=False, read_only=True).bind(job.context.engine).get(job.claim.id)
                 answer = True
             except TypeError:  # The store is in another kind of database.
                 answer = False
