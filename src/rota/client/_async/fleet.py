@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 
 from rota.client._async import paging, runtime
 from rota.client.bound_queue import BoundQueue
@@ -59,7 +60,7 @@ async def _check_still_paused(session: OpenStore) -> None:
 async def _has_leases(session: OpenStore, now: int) -> bool:
     """Return whether any job has a valid lease. One that a crashed worker has left stays processing during a pause."""
     for name in await runtime.call(session.engine, session.engine.queues):
-        async for job in paging.scan(BoundQueue(session, name), RowFilter("processing"), rules.CHUNK_SIZE):
+        async for job in paging.scan(BoundQueue(session, name), RowFilter("processing"), sys.maxsize):
             if not rules.is_lease_expired(job.claim_expires_at or 0, now):
                 return True
     return False

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import sys
 
 from rota.client._sync import paging, runtime
 from rota.client.bound_queue import BoundQueue
@@ -60,7 +61,7 @@ def _check_still_paused(session: OpenStore) -> None:
 def _has_leases(session: OpenStore, now: int) -> bool:
     """Return whether any job has a valid lease. One that a crashed worker has left stays processing during a pause."""
     for name in runtime.call(session.engine, session.engine.queues):
-        for job in paging.scan(BoundQueue(session, name), RowFilter("processing"), rules.CHUNK_SIZE):
+        for job in paging.scan(BoundQueue(session, name), RowFilter("processing"), sys.maxsize):
             if not rules.is_lease_expired(job.claim_expires_at or 0, now):
                 return True
     return False

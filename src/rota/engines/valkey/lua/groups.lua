@@ -209,6 +209,18 @@ function groups.count_queued(group)
     return group.waiting + (group.head and 1 or 0)
 end
 
+-- Returns the next HSCAN cursor, and {name, count_queued()} for a page of groups. Loading each would be far slower.
+function groups.scan_queued(queue, cursor)
+    groups.save_all(queue)
+    local next_cursor, items = unpack(db.call('HSCAN', queue.keys.groups, cursor, 'COUNT', CHUNK_SIZE))
+    local counts = {}
+    for i = 1, #items, 2 do
+        local _, _, waiting, _, head = cmsgpack.unpack(items[i + 1])
+        counts[#counts + 1] = {items[i], groups.count_queued({waiting = waiting, head = head})}
+    end
+    return next_cursor, counts
+end
+
 -- Returns the summaries of the head and of up to "limit" jobs behind it.
 function groups.first_queued(queue, group, limit)
     local members = db.call(
