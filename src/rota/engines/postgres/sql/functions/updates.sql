@@ -95,15 +95,17 @@ CREATE OR REPLACE FUNCTION update_jobs(
     p_now bigint, p_queue text, p_ids bigint[], p_updates json, p_target text, p_keys json
 ) RETURNS bigint[] LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
-    v_keys pg_catalog.text[] := ARRAY(SELECT json_array_elements_text(p_keys) ORDER BY 1);
+    v_keys pg_catalog.text[] := ARRAY(SELECT json_array_elements_text(p_keys));
     v_now bigint;
     v_allowed bigint[];
     v_ids bigint[];
     v_repositioned bigint[];
 BEGIN
-    -- Like an enqueue, lock the keys before their jobs.
-    PERFORM _lock_key(p_now, queue, key)
-    FROM unnest(ARRAY[least(p_queue, p_target), greatest(p_queue, p_target)]) AS queue, unnest(v_keys) AS key;
+    -- Like an enqueue, lock the keys before their jobs. _lock_key would also lock their holders, out of ID order, and
+    -- so deadlock with another update.
+    INSERT INTO unique_keys (queue, unique_key)
+    SELECT queue, key FROM unnest(ARRAY[p_queue, p_target]) AS queue, unnest(v_keys) AS key ORDER BY 1, 2
+    ON CONFLICT (queue, unique_key) DO UPDATE SET unique_key = excluded.unique_key;
     v_allowed := _lock_idle_jobs(p_queue, p_ids);
     v_now := clock(p_now);
     IF p_target IS NOT NULL THEN
@@ -130,7 +132,7 @@ BEGIN
 
     IF p_target IS NOT NULL THEN
         PERFORM _move_jobs(v_now, p_queue, p_target, v_ids);
-        -- _lock_key has added a row for each key that had none.
+        -- Locking has added a row for each key that had none.
         DELETE FROM unique_keys WHERE queue IN (p_queue, p_target) AND unique_key = ANY (v_keys) AND job_id IS NULL;
         PERFORM _refresh_after_insert(p_now, p_queue, cardinality(v_ids));
     END IF;
