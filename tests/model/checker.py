@@ -76,9 +76,7 @@ class Checker:
             self.play(Step("peek", (3,)))
             self.check_poll()
             self.check_retrying()
-            # An engine may count a job whose lease has expired as due.
-            if all(job.state == "pending" or self.model.is_running(job) for job in self.model.live()):
-                self.play(Step("largest_groups", (3,)))
+            self.check_largest_groups()
             # Exhausted jobs may distort these two until a claim dead-letters them.
             if not self.model.exhausted():
                 self.check_explain()
@@ -130,6 +128,12 @@ class Checker:
         count = self.actual.queue.stats().retrying
         if not len(required) <= count <= len(retrying):
             raise Difference(f"stats().retrying is {count}, expected {len(required)} to {len(retrying)}")
+
+    def check_largest_groups(self) -> None:
+        """Q14 leaves open whether an expired lease counts, or an event in its last microsecond of being parked."""
+        jobs = [job for job in self.model.live() if not self.model.is_running(job)]
+        if all(job.state == "pending" and job.parked_until != self.clock() for job in jobs):
+            self.play(Step("largest_groups", (3,)))
 
     def check_explain(self) -> None:
         """Check that `explain` agrees with the model on whether a job is claimable (Q14)."""
