@@ -175,6 +175,7 @@ def test_contract_has_every_clause_that_the_conformance_suite_tests() -> None:
     others |= {"K23"}  # See tests/worker.
     others |= {"O1", "O3", "O4"}  # See tests/tasks.
     others |= {f"Y{number}" for number in range(1, 8)}  # See tests/contrib/celery.
+    others |= {"W7"}  # See tests/web.
     others |= {"X9"}  # Only on PostgreSQL.
     others |= {"F3", "F4", "F8", "F9", "F10", "F14", "F16"}  # Workflow logic above the engines.
     assert sorted(re.findall(r"^- \*\*([A-Z]\d+)\b", text, re.MULTILINE)) == sorted(tested | others)

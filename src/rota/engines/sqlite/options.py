@@ -11,8 +11,7 @@ from rota.engines.sqlite.rows import StoredQueue
 from rota.model import rates, rules
 from rota.model.rows import Override
 
-SELECT_QUEUE = f"SELECT id, options, {overrides.HAS_OVERRIDES} FROM rota_queues WHERE name = :name"
-UNKNOWN_QUEUE = (0, "{}", False)  # No row has this ID, so reads simply find nothing.
+UNKNOWN_QUEUE = (0, "{}")  # No row has this ID, so reads simply find nothing.
 
 
 class QueueHandle:
@@ -21,7 +20,7 @@ class QueueHandle:
     def __init__(self, name: str, options: Mapping[str, Any] | None = None) -> None:
         self.name = name
         self._options = dict(options or {})
-        self._reconciled_row: tuple[int, str, bool] | None = None
+        self._reconciled_row: tuple[int, str] | None = None
 
     def open(self, db: Database) -> StoredQueue:
         """Return the queue for writing, creating it and storing this handle's options if necessary."""
@@ -48,11 +47,14 @@ def read_queue(db: Database, name: str) -> StoredQueue:
 
 
 @lru_cache(maxsize=1024)
-def parse_queue(name: str, queue_id: int, options_json: str, has_overrides: bool) -> StoredQueue:
+def parse_queue(name: str, queue_id: int, options_json: str) -> StoredQueue:
     """Parse a row of `rota_queues`."""
-    options = rules.resolve_options(_without_defaults(json.loads(options_json)))
+    stored = json.loads(options_json)
+    options = rules.resolve_options(_without_defaults(stored))
     group_rate = None if options.rate_per_group is None else rates.load(options.rate_per_group)
-    return StoredQueue(queue_id, name, options, rules.limit_keys(str(queue_id), options), group_rate, has_overrides)
+    return StoredQueue(
+        queue_id, name, options, rules.limit_keys(str(queue_id), options), group_rate, overrides.MARKER in stored
+    )
 
 
 def configure(db: Database, queue: StoredQueue, changes: dict[str, Any]) -> None:
@@ -64,12 +66,11 @@ def configure(db: Database, queue: StoredQueue, changes: dict[str, Any]) -> None
     options = stored | changes
     if options == stored:
         return
-    options_json = json.dumps(options, sort_keys=True)
-    updated = parse_queue(queue.name, queue.id, options_json, queue.has_overrides)
+    rules.resolve_options(_without_defaults(options))
     error = rules.nonempty_queue_error(queue.name, stored, options)
     if error is not None and db.count("rota_jobs WHERE queue_id = :queue_id", 1, queue_id=queue.id):
         raise error
-    db.execute("UPDATE rota_queues SET options = :options WHERE id = :id", options=options_json, id=queue.id)
+    updated = _store(db, queue, options)
     limits.apply_options(db, updated)
     if updated.group_rate != queue.group_rate:
         limits.apply_group_rate(db, updated)
@@ -81,14 +82,23 @@ def configure_group(db: Database, queue: StoredQueue, group: str, changes: dict[
     """Change a group's override and apply it to its jobs. `None` restores the queue's limit."""
     (current,) = overrides.load(db, queue, group) or [Override(group)]
     overrides.save(db, queue, current._replace(**changes))
-    updated = read_queue(db, queue.name)
+    options = json.loads(_select(db, queue.name)[1]) | {overrides.MARKER: None}
+    if not db.count(f"rota_limits WHERE {overrides.IN_QUEUE}", 1, queue_id=queue.id):
+        del options[overrides.MARKER]
+    updated = _store(db, queue, options)
     limits.apply_override(db, updated, group)
     if (group_id := groups.find_id(db, updated, group)) is not None:
         groups.update_head(db, updated, group_id)
 
 
-def _select(db: Database, name: str) -> tuple[int, str, bool]:
-    return db.first(SELECT_QUEUE, name=name) or UNKNOWN_QUEUE
+def _store(db: Database, queue: StoredQueue, options: dict[str, Any]) -> StoredQueue:
+    options_json = json.dumps(options, sort_keys=True)
+    db.execute("UPDATE rota_queues SET options = :options WHERE id = :id", options=options_json, id=queue.id)
+    return parse_queue(queue.name, queue.id, options_json)
+
+
+def _select(db: Database, name: str) -> tuple[int, str]:
+    return db.first("SELECT id, options FROM rota_queues WHERE name = :name", name=name) or UNKNOWN_QUEUE
 
 
 def _without_defaults(options: dict[str, Any]) -> dict[str, Any]:

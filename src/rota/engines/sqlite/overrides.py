@@ -10,11 +10,14 @@ from rota.model import rates, rules
 from rota.model.rates import Rate
 from rota.model.rows import Override, QueueOptions
 
+MARKER = "has_overrides"
+"""A key of the queue's stored options while it has overrides, which spares the other queues from looking for any.
+
+Its value is null, because every release skips the options that are, and older ones would reject it otherwise.
+"""
 KEY_PREFIX = "'group:' || :queue_id || ':'"
 GROUP_OF_KEY = f"substr(key, length({KEY_PREFIX}) + 1)"
 IN_QUEUE = f"key > {KEY_PREFIX} AND key < 'group:' || :queue_id || ';'"
-# An expression over a row of `rota_queues`.
-HAS_OVERRIDES = f"EXISTS (SELECT 1 FROM rota_limits WHERE {IN_QUEUE.replace(':queue_id', 'rota_queues.id')})"
 # An expression over a row of `rota_group_rates`.
 HAS_QUEUE_RATE = f"NOT EXISTS (SELECT 1 FROM rota_limits WHERE key = {KEY_PREFIX} || group_name AND rate IS NOT NULL)"
 

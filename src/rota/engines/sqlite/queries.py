@@ -35,13 +35,12 @@ GROUP_IN_STAGE = "rota_jobs WHERE group_id = :group_id AND stage ="
 PAUSED_GROUPS = f"rota_pauses WHERE queue_id = :queue_id AND group_name > :after AND {IN_EFFECT}"
 
 POLL = f"""
-    SELECT q.name, q.id, q.options, q.has_overrides,
+    SELECT q.name, q.id, q.options,
         EXISTS (SELECT 1 FROM rota_jobs INDEXED BY rota_jobs_claimable WHERE queue_id = q.id AND sequence IS NOT NULL),
         (SELECT min((
             SELECT min(valid_until) FROM rota_jobs INDEXED BY rota_jobs_timers
             WHERE queue_id = q.id AND stage = stages.name AND valid_until IS NOT NULL)) + 1 FROM {TIMER_STAGES})
-    FROM json_each(:names) AS wanted
-    CROSS JOIN (SELECT *, {overrides.HAS_OVERRIDES} AS has_overrides FROM rota_queues) AS q ON q.name = wanted.value
+    FROM json_each(:names) AS wanted CROSS JOIN rota_queues AS q ON q.name = wanted.value
     WHERE EXISTS (SELECT 1 FROM rota_jobs WHERE queue_id = q.id)"""
 
 # A group with ready jobs has a head that is claimable or has a timer, unless it is at its limit or paused. This leaves
@@ -78,11 +77,11 @@ COUNT_READY = f"""
 def queue_names(db: Database) -> list[str]:
     """Return the sorted names of the queues that have jobs, options, an override or a pause."""
     return db.column(
-        f"""SELECT name FROM rota_queues
-        WHERE options <> '{{}}' OR {overrides.HAS_OVERRIDES}
-            OR EXISTS (SELECT 1 FROM rota_jobs WHERE queue_id = rota_queues.id)
-            OR EXISTS (SELECT 1 FROM rota_finished_jobs WHERE queue_id = rota_queues.id)
-            OR EXISTS (SELECT 1 FROM rota_pauses WHERE queue_id = rota_queues.id AND {IN_EFFECT})
+        f"""SELECT name FROM rota_queues AS q
+        WHERE options <> '{{}}'
+            OR EXISTS (SELECT 1 FROM rota_jobs WHERE queue_id = q.id)
+            OR EXISTS (SELECT 1 FROM rota_finished_jobs WHERE queue_id = q.id)
+            OR EXISTS (SELECT 1 FROM rota_pauses WHERE queue_id = q.id AND {IN_EFFECT})
         ORDER BY name"""
     )
 
@@ -90,8 +89,8 @@ def queue_names(db: Database) -> list[str]:
 def poll(db: Database, names: Sequence[str]) -> dict[str, NextDue]:
     """Return when each non-empty queue may have work for a claim."""
     due = {}
-    for name, *stored, has_claimable, timer_at in db.all(POLL, names=to_json(list(names))):
-        queue = parse_queue(name, *stored)
+    for name, queue_id, options, has_claimable, timer_at in db.all(POLL, names=to_json(list(names))):
+        queue = parse_queue(name, queue_id, options)
         due_at = _earliest(timer_at, _claimable_at(db, queue) if has_claimable else None)
         if limits.has_clock_moved_back(db, queue):
             due_at = db.now

@@ -42,7 +42,7 @@ END $$;
 CREATE OR REPLACE FUNCTION forget_group(p_queue text, p_group text) RETURNS void
 LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
-    v_key text COLLATE "C" := _group_key(p_queue, p_group);
+    v_key pg_catalog.text := _group_key(p_queue, p_group);
 BEGIN
     PERFORM pg_advisory_xact_lock(_advisory_key('groups', p_queue));
     -- One statement has one snapshot. If that shows no job, the sizes in the rows that it shows add up to zero, and a
