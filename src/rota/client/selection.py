@@ -9,6 +9,7 @@ import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from functools import cached_property
+from itertools import repeat
 from typing import Any, get_args
 
 from rota.client import options
@@ -210,7 +211,7 @@ class Selection:
                 f"cannot search the arguments of job {job.id} in queue {queue.name!r}: {error}. Use the codec of the "
                 "app that enqueued it (--app), or leave it out by selecting a queue or task"
             ) from None
-        return all(has_argument(payload, name, value) for name, value in self.args.items())
+        return all(map(has_argument, repeat(payload), self.args, self.args.values()))
 
 
 def died_at(job: JobRow) -> int:
