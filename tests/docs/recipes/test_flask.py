@@ -17,7 +17,7 @@ def flask_shop(load: Load, tmp_path: Path) -> Iterator[Any]:
     """The Flask guide's application, with Flask-SQLAlchemy and the SQLAlchemy guide's model."""
     url = f"sqlite:///{tmp_path}/shop.db"
     load_models(load)
-    shop = load("integrations/flask.md", "# shop.py")
+    shop = load("integrations/sqlalchemy.md", "# shop.py")
     shop.web.config["SQLALCHEMY_DATABASE_URI"] = url
     shop.db = SQLAlchemy(shop.web)
     shop.Base.metadata.create_all(shop.engine)
@@ -30,7 +30,7 @@ def flask_shop(load: Load, tmp_path: Path) -> Iterator[Any]:
 
 def test_a_flask_view_must_enqueue_before_it_commits(flask_shop: Any, load: Load) -> None:
     shop = flask_shop
-    load("integrations/flask.md", "def place_order")
+    load("integrations/sqlalchemy.md", "def place_order")
 
     with shop.web.app_context():
         shop.place_order(shop.db, shop.Order())

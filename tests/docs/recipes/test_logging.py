@@ -1,9 +1,8 @@
-"""The recipes in the guide to logging."""
+"""The recipes for monitoring."""
 
 from __future__ import annotations
 
 import logging
-import sys
 
 import pytest
 
@@ -17,21 +16,24 @@ from .helpers import Load
 def test_alert_recipe_acknowledges_other_jobs_while_the_mail_handler_blocks(
     load: Load, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    shop = load("operations/logging.md", "# shop.py")
-    shop.app.bind("memory://")
     mail = BlockedMailHandler()
-    monkeypatch.setitem(sys.modules, "shop", shop)
     monkeypatch.setattr(logging.getLogger(), "handlers", [mail])
     # The recipe changes these two, so have them restored afterwards.
     monkeypatch.setattr(logging.getLogger("rota"), "handlers", [])
     monkeypatch.setattr(logging.getLogger("rota"), "propagate", True)
-    load("operations/logging.md", "@app.on_dead")
+    shop = load("../examples/monitoring/README.md", "@app.on_dead")
+    shop.app.bind("memory://")
 
-    dead = [shop.send_receipt.enqueue(order).id for order in range(1001, 1031)]
+    @shop.app.task(max_attempts=1)
+    def send_receipt(order: int) -> None:
+        if order > 1000:
+            raise LookupError(f"there is no order {order}")
+
+    dead = [send_receipt.enqueue(order).id for order in range(1001, 1031)]
     worker = WorkerThread(shop.app)
     try:
         until(lambda: mail.records)
-        shop.app.enqueue_many([shop.send_receipt.item(order) for order in range(200)])
+        shop.app.enqueue_many([send_receipt.item(order) for order in range(200)])
         until(lambda: counts(shop.app).get("acked") == 200)
     finally:
         mail.unblock()

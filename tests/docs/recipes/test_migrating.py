@@ -39,7 +39,7 @@ def test_scheduled_and_deferred_rq_jobs_count_as_left(
         queue.enqueue("shop.send_receipt", 2, depends_on=scheduled)
         assert queue.is_empty()
 
-    load("migrating/rq.md", "jobs left", os=os, Redis=Redis, Queue=rq.Queue)
+    load("migrating/other-queues.md", "jobs left", os=os, Redis=Redis, Queue=rq.Queue)
 
     assert capsys.readouterr().out == "2 jobs left\n"
 
@@ -95,7 +95,7 @@ print(sum(shop.payments.values()), *map(shop.effects.count, ["shipped 1", "shipp
 def test_waiting_rq_jobs_need_their_functions_unchanged(
     tmp_path: Path, valkey_url: str, functions: str, paid: int, shipments: int, notifications: int
 ) -> None:
-    guide = read_prose("migrating/rq.md")
+    guide = read_prose("migrating/other-queues.md")
     assert "Until RQ has drained, change nothing else in the function or its callbacks" in guide
     assert "If the function uses RQ's API, leave it undecorated and convert a copy" in guide
     (tmp_path / "shop.py").write_text(RQ_SHOP + functions)

@@ -116,7 +116,7 @@ def test_a_scoped_session_drops_the_rows_of_a_job_that_fails_before_its_commit(
 
 @pytest.mark.parametrize("shop", ["sqlite"], indirect=True)
 def test_a_job_takes_no_write_lock_until_it_uses_its_session(shop: Any, load: Load) -> None:
-    load("integrations/sqlalchemy.md", "BEGIN IMMEDIATE", until=r"^with Session")
+    load("integrations/sqlalchemy.md", "BEGIN IMMEDIATE")
 
     @shop.app.task(max_attempts=1)
     def place_order() -> None:
