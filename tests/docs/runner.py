@@ -34,7 +34,7 @@ _FILE = re.compile(r"# (?P<name>[\w./-]+\.py)\n")
 _COMMAND = re.compile(r"^\$ (?P<command>(?:.*\\\n)*.*)\n(?P<output>(?:(?!\$ ).*\n)*)", re.MULTILINE)
 
 _FALLBACK_WARNING = re.compile(r"^.*ROTA_URL is not set, .*\n", re.MULTILINE)
-_FIRST_PAGES = re.compile(r"(README|quickstart|docs/index|fastapi|flask)\.md:")
+_FIRST_PAGES = re.compile(r"(README|quickstart|docs/index|sqlalchemy)\.md:")
 
 
 class ExampleError(Exception):
