@@ -310,7 +310,7 @@ def test_a_consumer_warns_if_its_lease_has_expired(page: str, warning: str, tmp_
 def test_an_application_serves_the_metrics_of_its_process_tasks(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
-    program = read_program("operations/monitoring.md", "receipts.py")
+    program = read_program("../examples/monitoring/README.md", "receipts.py")
     (tmp_path / "receipts.py").write_text(program.replace("9464", str(port)))
     (tmp_path / "metrics").mkdir()
     url = f"sqlite:///{tmp_path / 'shop.db'}"
