@@ -1,4 +1,4 @@
-"""The advice in "Changing tasks safely" works, and its warnings are true. Contract: P5, P6, S4, K10, F1, F4, F9."""
+"""The advice in "Changing tasks" works, and its warnings are true. Contract: P5, P6, S4, K10, F1, F4, F9."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from rota.testing import ManualClock
 from support.cli import Cli
 
 PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "changing-tasks.md").read_text(encoding="utf-8")
-_, LOOKUP, UNVERSIONED, VERSIONED = read_blocks(PAGE)
+LOOKUP, VERSIONED = read_blocks(PAGE)
 
 
 class Site:
@@ -109,7 +109,8 @@ def test_a_job_that_waited_runs_on_a_new_worker_unless_it_is_a_day_old(site: Sit
 
 def test_a_version_changes_only_new_workflows(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     (final,) = re.findall(r"`(version: Literal\[2\])`", PAGE)
-    unversioned, versioned = (block.text.replace("rota.App()", "app") for block in (UNVERSIONED, VERSIONED))
+    versioned = VERSIONED.text.replace("rota.App()", "app")
+    unversioned = versioned.replace(", version: int = 1", "").replace("version >= 2", "False")
     first, second = site.deploy(unversioned), site.deploy(versioned)
     third = site.deploy(versioned.replace("version: int = 1", final).replace("version >= 2", "True"))
 

@@ -413,7 +413,7 @@ def test_switching_celerys_broker_moves_the_tasks_that_empty_queues_hide(tmp_pat
 
 
 def test_job_logs_do_not_silence_a_producer(tmp_path: Path) -> None:
-    (tmp_path / "tickets.py").write_text(read_program("guides/streaming.md", "tickets.py"))
+    (tmp_path / "tickets.py").write_text(read_program("guides/results.md", "tickets.py"))
     program = """
 import logging, flask, tickets
 
@@ -432,7 +432,7 @@ logging.getLogger("billing").warning("card declined")
 
 @pytest.mark.parametrize("processes", [False, True])
 def test_job_logs_reach_the_job_and_the_workers_log_once(processes: bool, tmp_path: Path) -> None:
-    program = read_program("guides/streaming.md", "tickets.py")
+    program = read_program("guides/results.md", "tickets.py")
     (tmp_path / "tickets.py").write_text(program.replace("@app.task(", f"@app.task(processes={processes}, "))
     url = f"sqlite:///{tmp_path / 'tickets.db'}"
     with rota.open(url) as store:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 HERE = Path(__file__).parent
-GUIDE = HERE.parents[1] / "docs/guides/in-memory.md"
+GUIDE = HERE.parents[1] / "docs/guides/queues.md"
 README = HERE.parents[1] / "README.md"
 PACKAGE = "pyodide@314"
 EXPECTED = """\

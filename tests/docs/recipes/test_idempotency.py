@@ -1,4 +1,4 @@
-"""The recipes for doing work once, in the guides to idempotency and tasks."""
+"""The recipes for doing work once, in the guides to transactions and tasks."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CUSTOMERS = list(range(10))
 
 @pytest.mark.parametrize("is_called", [False, True], ids=["enqueued", "called"])
 def test_a_key_from_the_job_id_serves_each_customer_once_despite_a_retry(load: Load, is_called: bool) -> None:
-    shop = load("guides/idempotency.md", "def create_payment", until=r"^charge\.enqueue")
+    shop = load("guides/transactions.md", "def create_payment", app=rota.App())
     create_payment, requests = shop.create_payment, []
 
     def lose_the_fifth_response(amount: int, idempotency_key: str) -> None:
@@ -24,7 +24,7 @@ def test_a_key_from_the_job_id_serves_each_customer_once_despite_a_retry(load: L
         if len(requests) == 5:
             raise ConnectionError
 
-    load("guides/idempotency.md", "def top_up", create_payment=lose_the_fifth_response)
+    shop.create_payment = lose_the_fifth_response
 
     @shop.app.task
     def top_up_all() -> None:
@@ -65,7 +65,7 @@ def test_jobs_that_are_enqueued_with_the_ack_run_once_despite_a_retry(
             served.append(order)
 
     monkeypatch.setattr(app, "enqueue_many", fail_halfway)
-    shop = load("guides/tasks.md", "def send_receipts", until=r"^send_receipts\.", app=app, send_receipt=send_receipt)
+    shop = load("guides/tasks.md", "def send_receipts", app=app, send_receipt=send_receipt)
     with app.testing(url) as jobs:
         shop.send_receipts.enqueue(CUSTOMERS)
         run_to_the_end(app, jobs)

@@ -1,4 +1,4 @@
-"""The recipes in the guide to rate limits."""
+"""The recipes in the guide to groups and limits."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def test_two_shared_limits_both_apply(load: Load) -> None:
     def send() -> None: ...
 
     with app.testing() as jobs:
-        load("guides/rate-limiting.md", "sms-day", app=app)
+        load("guides/groups.md", "sms-day", app=app)
         app.enqueue_many(send.item() for _ in range(200))
         sent = []
         for _ in range(150):
@@ -26,7 +26,7 @@ def test_two_shared_limits_both_apply(load: Load) -> None:
 
 def test_middleware_pauses_one_task_without_using_its_attempts(load: Load) -> None:
     app, ran = rota.App("memory://"), []
-    recipe = load("guides/rate-limiting.md", "PAUSED_TASKS", app=app)
+    recipe = load("guides/groups.md", "PAUSED_TASKS", app=app)
 
     @app.task(max_attempts=1)
     def geocode() -> None:

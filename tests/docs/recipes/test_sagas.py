@@ -1,4 +1,4 @@
-"""The recipes in the guide to sagas."""
+"""The recipes in the guide to sagas, and the sagas among the workflow patterns."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from .helpers import HOUR, Load, run_to_the_end
 def load_saga(load: Load, marker: str) -> Any:
     confirmed = rota.Signal("confirmed", bool)
     demonstration = r"^(?:with app\.testing|result =|book_trip\.enqueue)"
-    return load("guides/sagas.md", marker, until=demonstration, app=rota.App(), confirmed=confirmed)
+    page = "guides/sagas.md" if "book_stay" in marker else "../examples/workflow_patterns/README.md"
+    return load(page, marker, until=demonstration, app=rota.App(), confirmed=confirmed)
 
 
 @pytest.mark.parametrize("answer", [True, False, None])

@@ -1,4 +1,4 @@
-"""The recipes in the guide to workflow limits."""
+"""The advice on using an ordered group as a lock, in the guides to workflows and groups."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Account:
 
     def __init__(self) -> None:
         self.app, self.balance, self.is_down = rota.App(), 100, False
-        options = ", ".join(read_inline_code("guides/workflow-limits.md", r'on_dead="\w+"(?=`, and redrive)'))
+        options = ", ".join(read_inline_code("guides/workflows.md", r'on_dead="\w+"'))
         self.app.queue("accounts", ordered=True, **eval(f"dict({options})"))
 
         @self.app.task(queue="accounts")

@@ -1,4 +1,4 @@
-"""The recipes in the guide to workflow patterns."""
+"""The recipes in the workflow patterns example."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from .helpers import DAY, Load
 
 def load_pattern(load: Load, *markers: str, **names: Any) -> Any:
     for marker in markers:
-        recipe = load("guides/workflow-patterns.md", marker, until=r"^with app\.testing", DAY=DAY, **names)
+        recipe = load("../examples/workflow_patterns/README.md", marker, until=r"^with app\.testing", DAY=DAY, **names)
     return recipe
 
 
