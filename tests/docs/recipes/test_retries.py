@@ -41,7 +41,7 @@ def test_the_retry_filters_cover_the_errors_of_http_clients(load: Load, receiver
     page = (DOCS / "guides/retries.md").read_text(encoding="utf-8")
     # Both the client's own row and any example for all clients.
     filters = re.findall(rf"^\| {client} \| `(.*)` \|$", page, re.MULTILINE)
-    filters += re.findall(r"^@app\.task\(((?:retry|fail)_on=.*)\)$", page, re.MULTILINE)
+    filters += re.findall(r"^@app\.task\(.*?((?:retry|fail)_on=.*)\)$", page, re.MULTILINE)
     assert len(filters) >= 2
 
     for option in filters:
