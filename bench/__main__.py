@@ -118,7 +118,9 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
     click.echo(markdown)
     if update or not keywords:
         results.save(SAMPLES)
-        (ROOT / "bench/RESULTS.md").write_text(markdown)
+        page = ROOT / "bench/RESULTS.md"
+        _, heading, cluster = page.read_text().partition("\n## Cluster capacity")  # Written by `bench.cluster`.
+        page.write_text(markdown + heading + cluster)
         draw_chart(results, ROOT / "docs/images/benchmark.svg")
     if missing:
         names = "; ".join(dict.fromkeys(map(str, missing)))

@@ -56,7 +56,7 @@ def marks_of(page: Path) -> list[pytest.MarkDecorator]:
 def test_examples(page: Path, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     # Unbuffered output interleaves as it would on a terminal.
     environment = shell_environment() | {"COLUMNS": "100", "PYTHONUNBUFFERED": "1"}
-    if page.name == "engines.md":
+    if page.name == "CONTRIBUTING.md":
         environment["PYTHONPATH"] = os.pathsep.join([str(ROOT / "src"), str(ROOT / "tests")])
     for text, fixture in SERVERS.items():
         if text in page.read_text(encoding="utf-8"):
@@ -93,7 +93,7 @@ def test_code_blocks_have_a_known_language() -> None:
 def test_links_resolve() -> None:
     broken = [
         f"{path_of(page)} -> {target.name}#{anchor}"
-        for page in PAGES
+        for page in [*PAGES, *(ROOT / "src").rglob("*.md"), *(ROOT / "bench").glob("*.md")]
         for target, anchor in links(page)
         if not target.exists() or (anchor and anchor not in anchors(target))
     ]
@@ -119,7 +119,7 @@ def test_reference_has_every_public_name() -> None:
 
 
 def test_every_behaviour_of_the_core_api_links_to_its_code_and_its_test() -> None:
-    page = (ROOT / "CODE_MAP.md").read_text(encoding="utf-8")
+    page = (ROOT / "CODE_MAP.md").read_text(encoding="utf-8").partition("## Where each feature starts")[0]
     rows = re.findall(r"^\| (?!Behaviour).*", page, re.MULTILINE)
 
     assert rows
