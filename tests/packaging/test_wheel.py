@@ -133,5 +133,5 @@ def test_advice_names_this_distribution_and_its_extras(metadata: Message) -> Non
 
 
 def test_every_extra_is_documented(metadata: Message) -> None:
-    page = (ROOT / "docs/getting-started/installation.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/getting-started/quickstart.md").read_text(encoding="utf-8")
     assert [extra for extra in metadata.get_all("Provides-Extra") if f"`{extra}`" not in page] == []
