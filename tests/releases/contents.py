@@ -32,6 +32,8 @@ def write(store: rota.Store, clock: ManualClock, release: str) -> None:
     store.session.engine.monitoring.report(WorkerReport("worker", None, ["mails", "steps"], metrics))
     if release != "0.1.0":
         write_job_without_its_key(store)
+    if release not in ("0.1.0", "0.2.0.dev3"):
+        store.configure("calls", group="x", max_running=3, rate="10/s")
 
 
 def write_job_without_its_key(store: rota.Store) -> None:

@@ -169,7 +169,9 @@ CREATE TABLE rota.queues (
     max_running_per_group integer,
     group_rate_interval bigint,
     group_rate_burst bigint,
-    limit_keys text[] COLLATE pg_catalog."C"
+    limit_keys text[] COLLATE pg_catalog."C",
+    has_overrides boolean DEFAULT false NOT NULL,
+    longest_override_interval bigint
 );
 CREATE FUNCTION rota._apply_changes(p_options rota.queues, p_state rota.groups, p_changes rota.dirty_groups[]) RETURNS rota.groups LANGUAGE plpgsql IMMUTABLE
     AS $$
@@ -191,6 +193,7 @@ BEGIN
     END LOOP;
     RETURN p_state;
 END $$;
+CREATE FUNCTION rota._apply_override(p_options rota.queues, p_group_key text) RETURNS rota.queues LANGUAGE plpgsql STABLE AS '';
 CREATE TABLE rota.limits (
     key text NOT NULL COLLATE pg_catalog."C",
     max_running integer,
@@ -211,6 +214,7 @@ CREATE FUNCTION rota._available_starts(p_now bigint, l rota.limits) RETURNS bigi
 $$;
 CREATE FUNCTION rota._await_group_lock(p_queue text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._await_limit(p_key text) RETURNS rota.limits LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._blocking_pauses(p_now bigint, p_queue text) RETURNS SETOF rota.pauses LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._can_settle(j rota.jobs, p_now bigint, p_options rota.queues) RETURNS boolean LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._cancel_callback(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._cap_group_waits(p_now bigint, p_options rota.queues) RETURNS void LANGUAGE plpgsql AS '';
@@ -237,6 +241,7 @@ CREATE FUNCTION rota._current_group_state(p_options rota.queues, p_group_key tex
 CREATE FUNCTION rota._delete_acked(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], OUT o_tokens bigint[], OUT o_groups text[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._delete_expired_pauses(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._delete_idle_groups(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._describe_group(p_now bigint, p_options rota.queues, p_group text, OUT jobs bigint, OUT running bigint, OUT top_priority integer, OUT oldest_at bigint, OUT last_claimed_at bigint, OUT pause text, OUT starts_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE TABLE rota.finished_jobs (
     id bigint NOT NULL,
     run_at bigint NOT NULL,
@@ -313,6 +318,7 @@ CREATE FUNCTION rota._group_name(p_group_key text) RETURNS text LANGUAGE sql IMM
     AS $$
     SELECT split_part(p_group_key, chr(31), 2)
 $$;
+CREATE FUNCTION rota._group_options(p_options rota.queues, p_group_key text) RETURNS rota.queues LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._group_order(j rota.jobs, p_ordered boolean) RETURNS numeric LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._group_priority(p_group_key text, p_from numeric DEFAULT NULL::numeric) RETURNS integer LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._group_starts_at(p_now bigint, p_options rota.queues, p_state rota.groups) RETURNS bigint LANGUAGE sql IMMUTABLE
@@ -334,6 +340,7 @@ CREATE FUNCTION rota._head_order(j rota.jobs, p_transport boolean, p_last_claims
     END
 $$;
 CREATE FUNCTION rota._head_position(p_now bigint, p_options rota.queues, p_state rota.groups, p_row tid) RETURNS TABLE(job_id bigint, new_stage text, new_key numeric, old_stage text, old_key numeric) LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._holder_of(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE STRICT AS '';
 CREATE FUNCTION rota._holds_group(p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._in_expiring_range(j rota.jobs, r rota.key_range) RETURNS boolean LANGUAGE sql IMMUTABLE
     AS $$
@@ -405,11 +412,16 @@ $$;
 CREATE FUNCTION rota._limits(p_keys text[]) RETURNS SETOF rota.limits LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._listing_query(p_view text, p_queue text, p_ids bigint[], p_condition text, p_after bigint, p_descending boolean) RETURNS text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._lock_expiring(p_now bigint, p_ranges rota.key_range[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._lock_idle_jobs(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_jobs(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_ready(p_now bigint, p_options rota.queues, p_ready nummultirange, p_n bigint, p_min_priority bigint, p_skip_suspects boolean, OUT o_jobs rota.candidate[], OUT o_head_priority integer) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_resumable_job(p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_successors(p_now bigint, p_heads rota.candidate[], p_n bigint) RETURNS SETOF rota.candidate LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._longest_group_interval(p_options rota.queues) RETURNS bigint LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT greatest(p_options.group_rate_interval, p_options.longest_override_interval)
+$$;
 CREATE FUNCTION rota._mark_checkpointed(p_queue text, p_id bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE VIEW rota.finished_job_rows AS
  SELECT finished_jobs.queue,
@@ -586,6 +598,8 @@ CREATE FUNCTION rota._metric_intervals(p_now bigint) RETURNS TABLE(resolution te
         ('hour', p_now - p_now % 3600000000, p_now - 604800000000),
         ('day', p_now - p_now % 86400000000, p_now - 604800000000)
 $$;
+CREATE FUNCTION rota._movable_jobs(p_now bigint, p_queue text, p_target text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._move_jobs(p_now bigint, p_queue text, p_target text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._next_dirty_group_start(p_now bigint, p_options rota.queues) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._next_key_sweep(p_now bigint, k rota.unique_keys) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint, p_debt bigint DEFAULT 0) RETURNS bigint LANGUAGE sql IMMUTABLE
@@ -594,6 +608,11 @@ CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigi
 $$;
 CREATE FUNCTION rota._next_timer(p_queue text, p_since bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._notify_waiters(p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._override_key(p_group_key text) RETURNS text LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT 'group:' || p_group_key
+$$;
+CREATE FUNCTION rota._overrides(p_queue text) RETURNS SETOF rota.limits LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._overtaken_row(p_head_priority integer, p_head_key numeric) RETURNS tid LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._park(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint, p_only_extend boolean DEFAULT false) RETURNS void LANGUAGE plpgsql AS '';
@@ -738,6 +757,7 @@ CREATE FUNCTION rota._try_group_lock(p_queue text) RETURNS boolean LANGUAGE sql 
 CREATE FUNCTION rota._try_lock_jobs(p_queue text, p_ids bigint[], p_skip_locked boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._try_lock_row(p_row tid) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._try_touch_row(p_row tid) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._unchanged_jobs(p_queue text, p_updates json) RETURNS TABLE(id bigint, state text, "group" text, unique_key text, new_payload text, new_priority integer, new_run_at bigint, new_max_attempts bigint, changes_position boolean) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._unsorted_ids(p_now bigint, p_queue text, f rota.job_filter, p_most bigint) RETURNS bigint[] LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._waiting_key(p_stage text, p_ordered boolean, p_priority integer, p_run_at bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
@@ -767,6 +787,7 @@ CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n big
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean, p_keep_dead bigint) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.claimed_checkpoints(p_queue text, p_id bigint) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
+CREATE FUNCTION rota.configure_group(p_now bigint, p_queue text, p_group text, p_changes json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.count_unblocked(p_now bigint, p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
@@ -849,9 +870,14 @@ CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_gr
 CREATE FUNCTION rota.failures(p_now bigint, p_queue text, p_filter json, p_limit bigint) RETURNS TABLE(o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint, o_last_error text, o_minutes bigint[]) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.finish_load(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.forget_callbacks(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.forget_group(p_queue text, p_group text) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.forget_keys(p_queue text, p_group text, INOUT p_after text) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.forget_scan_cursor() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.get_job(p_queue text, p_id bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.heartbeat(p_now bigint, p_queue text, p_leases json, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.known_queues(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.largest_groups(p_now bigint, p_queue text, p_limit bigint) RETURNS TABLE(o_name text, o_jobs bigint, o_running bigint, o_priority integer, o_oldest_at bigint, o_last_claimed_at bigint, o_pause text, o_starts_at bigint, o_due bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.limit_idle_time(p_milliseconds bigint) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.limit_usage(p_now bigint, p_keys text[]) RETURNS TABLE(key text, max_running integer, rate text, running bigint, next_start_at bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.list_checkpointed(p_limit bigint, p_before bigint) RETURNS TABLE(o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS '';
@@ -865,6 +891,7 @@ CREATE TABLE rota.checkpoints (
 CREATE FUNCTION rota.list_checkpoints(p_queue text, p_ids bigint[], p_prefix text) RETURNS SETOF rota.checkpoints LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.list_groups(p_now bigint, p_queue text, p_limit bigint, p_after text, p_only_paused boolean) RETURNS TABLE(o_name text, o_jobs bigint, o_running bigint, o_priority integer, o_oldest_at bigint, o_last_claimed_at bigint, o_pause text, o_starts_at bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.list_jobs(p_now bigint, p_queue text, p_filter json, p_limit bigint, p_after bigint, p_descending boolean) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.list_overrides(p_queue text, p_groups json) RETURNS TABLE(o_group text, o_max_running integer, o_rate text) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.load_batches(p_now bigint, p_batches json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.load_checkpoints(p_checkpoints json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.load_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql AS '';
@@ -872,6 +899,7 @@ CREATE FUNCTION rota.load_rates(p_now bigint, p_rates json) RETURNS void LANGUAG
 CREATE FUNCTION rota.log_action(p_now bigint, p_who text, p_command text, p_queue text, p_outcome text, p_ids text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.maintain_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.next_due(p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_running_limit boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.other_pauses(p_now bigint, p_queue text, OUT o_store_pause text, OUT o_paused_groups bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.overview(p_now bigint, p_ready_limit bigint) RETURNS TABLE(o_name text, o_ready bigint, o_running bigint, o_oldest_at bigint, o_has_dead boolean, o_has_paused_groups boolean, o_pause text, o_retrying bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql AS '';
@@ -889,6 +917,8 @@ CREATE FUNCTION rota.read_notifications(p_channel text, p_snapshot pg_snapshot) 
 CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[], p_in_transaction boolean DEFAULT false) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.reopen_batch(p_now bigint, p_batch json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.repair(p_now bigint, p_queue text, p_id bigint, p_read json, p_values json) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.replace_schedule(p_now bigint, p_name text, p_version bigint, p_schedule json, p_jobs json, p_payloads bytea, p_wait boolean) RETURNS SETOF rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.replace_signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE TABLE rota.ready_samples (
@@ -916,6 +946,7 @@ CREATE FUNCTION rota.stats(p_now bigint, p_queue text, OUT o_now bigint, OUT o_c
 CREATE FUNCTION rota.store_options(p_now bigint, p_expected text, p_options json, p_own_limit json, p_requires_empty boolean) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sweep(p_now bigint, p_queue text, OUT o_expired bigint, OUT o_has_more boolean) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sweep_keys(p_now bigint, p_queue text, INOUT p_from bigint) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.update_jobs(p_now bigint, p_queue text, p_ids bigint[], p_updates json, p_target text, p_keys json) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.watch_job(p_queue text, p_id bigint, p_channel text) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql AS '';
 CREATE TABLE rota.audit_log (
     id bigint NOT NULL,
@@ -1108,7 +1139,6 @@ INSERT INTO rota.checkpoints VALUES (9, 1800000000000000, 'tasks', 'workflow', '
 INSERT INTO rota.checkpoints VALUES (9, 1800000000000000, 'tasks', '~output', '000000002 000000001 000000023 000000024');
 INSERT INTO rota.checkpoints VALUES (9, 1800000000000000, 'tasks', '~output:0', '[1,["Forty"],[]]');
 INSERT INTO rota.checkpoints VALUES (9, 1800000000000000, 'tasks', '~output:1', '[1,[],["thinking"]]');
-INSERT INTO rota.dirty_groups VALUES ('calls', 'callsx', 31, NULL, true, 0, '{"3": [1800000033000000, 101]}', 1800000033000000);
 INSERT INTO rota.dirty_groups VALUES ('celery', 'celerydelayed', 9, NULL, false, 1, NULL, NULL);
 INSERT INTO rota.dirty_groups VALUES ('events', 'eventsbob', 43, NULL, true, 0, '{"0": [1800000033000000, 110]}', 1800000033000000);
 INSERT INTO rota.dirty_groups VALUES ('rota.bindings', 'rota.bindings12ae32cb1ec02d01eda3581b127c1fee', 7, NULL, false, 1, NULL, NULL);
@@ -1135,12 +1165,12 @@ INSERT INTO rota.finished_jobs VALUES (55, 1800000000000000, 1800000000000000, 1
 OSError: mailbox 1 is full', 'Traceback', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 1 is full", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
 INSERT INTO rota.finished_jobs VALUES (57, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000057, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '2', 'Traceback
 OSError: mailbox 2 is full', 'Traceback', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 2 is full", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
-INSERT INTO rota.finished_jobs VALUES (59, 1800000000000000, 1800000000000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603100000000000000000000000059, NULL, NULL, 1, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"last lease expired"', 'max attempts exceeded', 'max attempts exceeded', NULL, NULL, NULL, 'max attempts exceeded');
+INSERT INTO rota.finished_jobs VALUES (59, 1800000000000000, 1800000000000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603100000000000000000000000059, NULL, NULL, 1, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"last lease expired"', 'max attempts exceeded', 'max attempts exceeded', '[{"at": 1800000030000000, "error": "worker lost", "attempt": 1, "duration": 30000000, "worker_id": "worker"}]', NULL, NULL, 'max attempts exceeded');
 INSERT INTO rota.finished_jobs VALUES (63, 1800000000000000, 1800000000000000, 1800000031000000, 2, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603100000000000000000000000063, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"retried"', 'Traceback
 TimeoutError: no answer', 'Traceback', '[{"at": 1800000031000000, "error": "Traceback\nTimeoutError: no answer", "attempt": 2, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'max attempts exceeded');
 INSERT INTO rota.finished_jobs VALUES (73, 1800000031000000, 1800000031000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603300000000000000000000000073, NULL, 1800000032000000, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"expired"', 'expired', 'expired', NULL, NULL, NULL, 'expired');
 INSERT INTO rota.finished_jobs VALUES (79, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 0, false, 'steps', 'dead', 180777603300000000000000000000000079, 'b', NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",0]', 'the step is wrong', 'the step is wrong', '[{"at": 1800000033000000, "error": "the step is wrong", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
-INSERT INTO rota.groups VALUES ('callsx', 29, 'calls', 4, 96, -29999819999996699999999999999999999999904, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('callsx', 46, 'calls', 4, 95, -19999819999996699999999999999999999999905, '{"3": [1800000033000000, 101]}', 1800000033100000, NULL);
 INSERT INTO rota.groups VALUES ('callsy', 30, 'calls', 4, 100, -29999819999996699999999999999999999999900, NULL, 0, NULL);
 INSERT INTO rota.groups VALUES ('eventsada', 42, 'events', 3, 103, 105, '{"0": [1800000033000000, 109]}', 0, NULL);
 INSERT INTO rota.groups VALUES ('eventsbob', 39, 'events', 3, 104, 104, NULL, 0, NULL);
@@ -1164,7 +1194,7 @@ INSERT INTO rota.jobs VALUES (119, 1800000033000000, 1800000033000000, 1, 0, 300
 INSERT INTO rota.jobs VALUES (12, 1800950400000000, 1800000000000000, 0, 2, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180095040000000000000000000000000012, NULL, NULL, NULL, 42, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'trip', '{"rota-task":"trip"}', '{}', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (121, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000121, NULL, NULL, 'worker', 126, 1800000033000000, 1800000333000000, NULL, 1, NULL, 120, NULL, NULL, NULL, NULL, '5', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (13, 1800000000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'ready', 180000000000000000000000000000000013, NULL, NULL, NULL, 31, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'book', '{"rota-task":"book"}', '{"room":"b"}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (131, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000131, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (131, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000131, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z","rota-schedule":"227abce609e3e21d"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (134, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'invoices', 'ready', 180000003300000000000000000000000134, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, 0, NULL, NULL, '"first"', 'no such customer', 'no such customer', '[{"at": 1800000033000000, "error": "no such customer", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL);
 INSERT INTO rota.jobs VALUES (136, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'invoices', 'ready', 180000003300000000000000000000000136, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'invoice', 0, NULL, NULL, '"second"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (2, 1800864000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180086400000000000000000000000000002, NULL, NULL, NULL, 15, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'hold', '{"rota-task":"hold"}', '{"name":"awaiting","days":0}', NULL, NULL, NULL, NULL);
@@ -1203,20 +1233,21 @@ INSERT INTO rota.jobs VALUES (89, 1800000033000000, 1800000033000000, 0, 0, 3000
 INSERT INTO rota.jobs VALUES (9, 1800432000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180043200000000000000000000000000009, NULL, NULL, NULL, 24, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'answer', '{"rota-task":"answer"}', '{}', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (93, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000093, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",0]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (94, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 1, false, false, false, false, 'calls', 'blocked', -9999819999996699999999999999999999999906, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (95, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, false, 'calls', 'blocked', -19999819999996699999999999999999999999905, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (95, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, false, 'calls', 'throttled', 180000003310000000000000000000000095, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",2]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (96, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 3, false, false, false, false, 'calls', 'running', 180000033300000100000000000000000096, 'callsx', 'x', 'worker', 101, 1800000033000000, 1800000333000000, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",3]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (97, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000097, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",0]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (98, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 1, false, false, false, false, 'calls', 'blocked', -9999819999996699999999999999999999999902, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",1]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (99, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, false, 'calls', 'blocked', -19999819999996699999999999999999999999901, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.limits VALUES ('group:callsx', 3, '10/s', 100000, 1, NULL, 0, 0, '{}');
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 4, 1, 'f665bdec616ef129', '2027-01-05 15:38:58.406317+00', false, '2027-01-05 15:38:58.039514+00', 16386);
+INSERT INTO rota.meta VALUES (true, 4, 1, 'f2bb0a9dfc88f0ed', '2027-01-05 16:33:08.398273+00', false, '2027-01-05 16:33:07.856009+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 79 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
-INSERT INTO rota.queues VALUES ('calls', '{"max_running":5,"max_running_per_group":2,"rate_per_group":"1/s","limits":["api"]}', false, false, false, 3, 2, 1000000, 1, '{own:calls,shared:api}');
-INSERT INTO rota.queues VALUES ('events', '{"on_dead":"pause","transport":true,"max_attempts":2}', true, true, true, 2, 1, NULL, NULL, NULL);
-INSERT INTO rota.queues VALUES ('steps', '{"ordered":true,"on_dead":"pause"}', true, false, true, 3, 1, NULL, NULL, NULL);
+INSERT INTO rota.queues VALUES ('calls', '{"max_running":5,"max_running_per_group":2,"rate_per_group":"1/s","limits":["api"]}', false, false, false, 3, 2, 1000000, 1, '{own:calls,shared:api}', true, 100000);
+INSERT INTO rota.queues VALUES ('events', '{"on_dead":"pause","transport":true,"max_attempts":2}', true, true, true, 2, 1, NULL, NULL, NULL, false, NULL);
+INSERT INTO rota.queues VALUES ('steps', '{"ordered":true,"on_dead":"pause"}', true, false, true, 3, 1, NULL, NULL, NULL, false, NULL);
 INSERT INTO rota.ready_samples VALUES ('day', 1799971200000000, 'mails', 3);
 INSERT INTO rota.ready_samples VALUES ('day', 1799971200000000, 'steps', 9);
 INSERT INTO rota.ready_samples VALUES ('hour', 1800000000000000, 'mails', 3);
@@ -1315,6 +1346,9 @@ INSERT INTO rota.scan_ranges VALUES ('931', 1, 0, 'invoices', 'running', 1800000
 INSERT INTO rota.scan_ranges VALUES ('932', 1, 0, 'invoices', 'running', 180000033300000100000000000000000134, 180000033300000100000000000000000134);
 INSERT INTO rota.scan_ranges VALUES ('933', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000136, 180000003300000000000000000000000136);
 INSERT INTO rota.scan_ranges VALUES ('935', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000134, 180000003300000000000000000000000134);
+INSERT INTO rota.scan_ranges VALUES ('936', 1, 0, 'calls', 'dirty_groups', 45, 45);
+INSERT INTO rota.scan_ranges VALUES ('936', 1, 0, 'calls', 'throttled', 180000003310000000000000000000000095, 180000003310000000000000000000000095);
+INSERT INTO rota.scan_ranges VALUES ('936', 1, 0, 'calls', 'throttled', 180000003390000000000000000000000095, 180000003390000000000000000000000095);
 INSERT INTO rota.schedules VALUES ('digest', 132, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 131);
 INSERT INTO rota.schedules VALUES ('poll', 129, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
 INSERT INTO rota.schedules VALUES ('report', 133, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
@@ -1330,7 +1364,7 @@ INSERT INTO rota.unique_keys VALUES ('rota.bindings', '514c5805e701b2230015ebbe2
 INSERT INTO rota.unique_keys VALUES ('rota.bindings', '5c11fe842bfc3df5fff191750fd27e7a', 48, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '207e03147c42bbcfede1f98159ba1335');
 SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);
 SELECT pg_catalog.setval('rota.id_sequence', 136, true);
-SELECT pg_catalog.setval('rota.version_sequence', 43, true);
+SELECT pg_catalog.setval('rota.version_sequence', 46, true);
 ALTER TABLE ONLY rota.audit_log
     ADD CONSTRAINT audit_log_pkey PRIMARY KEY (id);
 ALTER TABLE ONLY rota.batches

@@ -163,7 +163,7 @@ INSERT INTO "rota_finished_jobs" VALUES(55,5,'dead',1800000000000000,18077760000
 OSError: mailbox 1 is full','[{"attempt": 1, "at": 1800000000000000, "worker_id": "worker", "duration": 0, "error": "Traceback\nOSError: mailbox 1 is full"}]','1',NULL);
 INSERT INTO "rota_finished_jobs" VALUES(57,5,'dead',1800000000000000,1807776000000000,'failed','Traceback',0,1800000000000000,1800000000000000,NULL,1,0,300000000,2,60000000,2592000000000,7776000000000,NULL,'send_receipt',NULL,NULL,NULL,NULL,NULL,'Traceback
 OSError: mailbox 2 is full','[{"attempt": 1, "at": 1800000000000000, "worker_id": "worker", "duration": 0, "error": "Traceback\nOSError: mailbox 2 is full"}]','2',NULL);
-INSERT INTO "rota_finished_jobs" VALUES(59,5,'dead',1800000031000000,1807776031000000,'max attempts exceeded','max attempts exceeded',0,1800000000000000,1800000000000000,NULL,1,0,300000000,1,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'max attempts exceeded',NULL,'"last lease expired"',NULL);
+INSERT INTO "rota_finished_jobs" VALUES(59,5,'dead',1800000031000000,1807776031000000,'max attempts exceeded','max attempts exceeded',0,1800000000000000,1800000000000000,NULL,1,0,300000000,1,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'max attempts exceeded','[{"attempt": 1, "at": 1800000030000000, "worker_id": "worker", "duration": 30000000, "error": "worker lost"}]','"last lease expired"',NULL);
 INSERT INTO "rota_finished_jobs" VALUES(63,5,'dead',1800000031000000,1807776031000000,'max attempts exceeded','Traceback',0,1800000000000000,1800000000000000,NULL,2,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'Traceback
 TimeoutError: no answer','[{"attempt": 2, "at": 1800000031000000, "worker_id": "worker", "duration": 0, "error": "Traceback\nTimeoutError: no answer"}]','"retried"',NULL);
 INSERT INTO "rota_finished_jobs" VALUES(73,5,'dead',1800000033000000,1807776033000000,'expired','expired',0,1800000031000000,1800000031000000,1800000032000000,0,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'expired',NULL,'"expired"',NULL);
@@ -190,7 +190,7 @@ CREATE TABLE rota_group_rates (
     full_at INTEGER NOT NULL,
     PRIMARY KEY (queue_id, group_name)
 ) WITHOUT ROWID;
-INSERT INTO "rota_group_rates" VALUES(7,'x',1800000033900000);
+INSERT INTO "rota_group_rates" VALUES(7,'x',1800000033100000);
 CREATE TABLE rota_groups (
     id INTEGER PRIMARY KEY,
     queue_id INTEGER NOT NULL,
@@ -310,7 +310,7 @@ INSERT INTO "rota_jobs" VALUES(116,10,'active',1800000333000000,0,NULL,NULL,NULL
 INSERT INTO "rota_jobs" VALUES(118,10,'active',1800000333000000,0,NULL,NULL,NULL,0,0,124,1800000033000000,NULL,0,'worker',1800000033000000,1800000033000000,NULL,1,0,300000000,1,5000000,2592000000000,NULL,117,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(119,10,'active',1800000333000000,0,NULL,NULL,NULL,0,0,125,1800000033000000,NULL,0,'worker',1800000033000000,1800000033000000,NULL,1,0,300000000,1,5000000,2592000000000,NULL,117,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(121,10,'active',1800000333000000,0,NULL,NULL,NULL,0,0,126,1800000033000000,NULL,0,'worker',1800000033000000,1800000033000000,NULL,1,0,300000000,1,5000000,2592000000000,NULL,120,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "rota_jobs" VALUES(131,5,'ready',NULL,0,1800000033000000,131,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,NULL,NULL,'{"rota-fire-time":"2027-01-15T08:00:33Z"}',NULL,NULL,NULL);
+INSERT INTO "rota_jobs" VALUES(131,5,'ready',NULL,0,1800000033000000,131,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,NULL,NULL,'{"rota-fire-time":"2027-01-15T08:00:33Z","rota-schedule":"227abce609e3e21d"}',NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(134,11,'ready',NULL,0,1800000033000000,134,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,NULL,0,NULL,NULL,'no such customer','[{"attempt": 1, "at": 1800000033000000, "worker_id": "worker", "duration": 0, "error": "no such customer"}]');
 INSERT INTO "rota_jobs" VALUES(136,11,'ready',NULL,0,1800000033000000,136,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,'invoice',0,NULL,NULL,NULL,NULL);
 CREATE TABLE rota_key_holders (
@@ -342,6 +342,7 @@ CREATE TABLE rota_limits (
 );
 INSERT INTO "rota_limits" VALUES(1,'shared:api',2,'100/m',1800000033500000,0);
 INSERT INTO "rota_limits" VALUES(2,'own:7',5,NULL,0,0);
+INSERT INTO "rota_limits" VALUES(3,'group:7:x',3,'10/s',0,0);
 CREATE TABLE rota_meta (
     schema_version INTEGER NOT NULL,
     last_id INTEGER NOT NULL,  -- one sequence for job IDs, batch IDs and lease tokens
@@ -444,7 +445,7 @@ INSERT INTO "rota_queues" VALUES(3,'rota.bindings','{}');
 INSERT INTO "rota_queues" VALUES(4,'celery','{}');
 INSERT INTO "rota_queues" VALUES(5,'mails','{}');
 INSERT INTO "rota_queues" VALUES(6,'steps','{"on_dead": "pause", "ordered": true}');
-INSERT INTO "rota_queues" VALUES(7,'calls','{"limits": ["api"], "max_running": 5, "max_running_per_group": 2, "rate_per_group": "1/s"}');
+INSERT INTO "rota_queues" VALUES(7,'calls','{"has_overrides": null, "limits": ["api"], "max_running": 5, "max_running_per_group": 2, "rate_per_group": "1/s"}');
 INSERT INTO "rota_queues" VALUES(8,'paused','{}');
 INSERT INTO "rota_queues" VALUES(9,'events','{"max_attempts": 2, "on_dead": "pause", "transport": true}');
 INSERT INTO "rota_queues" VALUES(10,'parts','{}');
