@@ -12,7 +12,16 @@ from typing import Any, ClassVar
 
 from rota.admin._async import selecting
 from rota.admin._async.actions import Action
-from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_counts, describe_jobs, describe_reasons
+from rota.admin.plans import (
+    Advice,
+    Outcome,
+    Plan,
+    Refused,
+    describe_counts,
+    describe_jobs,
+    describe_place,
+    describe_reasons,
+)
 from rota.admin.selection import Scope
 from rota.admin.status import state_label
 from rota.client._async import paging, workflows
@@ -151,6 +160,12 @@ class JobAction(Action):
         """Return `jobs 1, 2` if the operator has named them, or else `2 dead jobs`."""
         state = self.selection.state
         return describe_jobs(ids) if self.selection.ids else pluralize(len(ids), f"{state} job" if state else "job")
+
+    def place(self, preposition: str) -> str:
+        """Return ` in queue 'mail'`, or nothing if the operator has given only IDs."""
+        if self.selection.ids and self.selection.queue is None:
+            return ""
+        return f" {preposition} {describe_place(self.selection.queue, self.selection.where.group)}"
 
     def outcome(
         self,

@@ -8,7 +8,7 @@ from itertools import groupby
 from typing import Any
 
 from rota.admin._sync.job_action import JobAction
-from rota.admin.plans import Advice, Outcome, Plan, describe_place
+from rota.admin.plans import Advice, Outcome, Plan
 from rota.admin.selection import Scope
 from rota.client._sync import cancellation, deletion, runtime, workflows
 from rota.client._sync.descendants import Reach
@@ -45,7 +45,7 @@ class Redrive(JobAction):
         return "redrive"
 
     def summarize(self, jobs: str) -> str:
-        return f"retry {jobs} in {describe_place(self.selection.queue, self.selection.where.group)}"
+        return f"retry {jobs}{self.place('in')}"
 
     def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
         plan = super().plan(store, confirmed)
@@ -131,7 +131,7 @@ class Purge(JobAction):
         return "delete"
 
     def summarize(self, jobs: str) -> str:
-        return f"delete {jobs} from {describe_place(self.selection.queue, self.selection.where.group)}"
+        return f"delete {jobs}{self.place('from')}"
 
     def leave_out(self, queue: BoundQueue, jobs: list[JobRow]) -> dict[int, str]:
         if self.selection.ids or self.selection.state != "done":
@@ -153,9 +153,7 @@ class Purge(JobAction):
         for name in plan.scope.queues:
             named = plan.scope.ids(name) if self.selection.ids and plan.count <= rules.CHUNK_SIZE else None
             workflows.delete_descendants(BoundQueue(store.session, name), "purge", named)
-        place = (
-            "" if self.selection.ids else f" from {describe_place(self.selection.queue, self.selection.where.group)}"
-        )
+        place = "" if self.selection.ids else self.place("from")
         descendants = self.descendants_of(store, plan, deleted)
         message = f"Deleted {self.describe(deleted)}{place}."
         return self.outcome(plan, deleted, message, len(deleted), descendants=descendants)
@@ -226,7 +224,7 @@ class RunNow(JobAction):
         return "not scheduled or retrying"
 
     def summarize(self, jobs: str) -> str:
-        return f"make {jobs} in {describe_place(self.selection.queue, self.selection.where.group)} ready"
+        return f"make {jobs}{self.place('in')} ready"
 
     def leave_out(self, queue: BoundQueue, jobs: list[JobRow]) -> dict[int, str]:
         now, reasons = queue.session.engine.now(), {}

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from rota.admin._sync.job_action import JobAction
 from rota.admin._sync.jobs import Redrive
-from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_place
+from rota.admin.plans import Advice, Outcome, Plan, Refused
 from rota.admin.selection import Scope
 from rota.client._sync import updates
 from rota.client.bound_queue import BoundQueue
@@ -37,10 +37,9 @@ class Update(JobAction):
         return updates.NOT_FOUND
 
     def summarize(self, jobs: str) -> str:
-        place = describe_place(self.selection.queue, self.selection.where.group)
         if self.changes.move_to is None:
-            return f"update {jobs} in {place}"
-        return f"{self._verbs[0]} {jobs} from {place} to queue {self.changes.move_to!r}"
+            return f"update {jobs}{self.place('in')}"
+        return f"{self._verbs[0]} {jobs}{self.place('from')} to queue {self.changes.move_to!r}"
 
     @property
     def _verbs(self) -> tuple[str, str]:
@@ -113,7 +112,7 @@ class EditAndRetry(Update):
         return "not in the dead-letter queue"
 
     def summarize(self, jobs: str) -> str:
-        return f"edit and retry {jobs} in {describe_place(self.selection.queue)}"
+        return f"edit and retry {jobs}{self.place('in')}"
 
     def apply(self, store: Store, plan: Plan) -> Outcome:
         edited = super().apply(store, plan)
