@@ -18,6 +18,7 @@
 | `caught:N:KEY`     | The `StepError` of `KEY`, if the workflow caught it and then had to be retried   |
 | `cleared:N`        | `NO_VALUE`, once a redrive has made the `caught:N:` failures obsolete            |
 | `error:N:KEY`      | A `StepError` without frames. Only the timeline reads it.                        |
+| `codec`            | `NO_VALUE`, once a step has failed on a worker with a custom codec               |
 | `lost:N:ROUND:KEY` | `NO_VALUE`, once the atomic `KEY` has lost its connection more than `N` times    |
 | `cancel`           | `NO_VALUE`, once a cancellation has been requested                               |
 | `failed:cancel`    | The first `KEY` that raised `Cancelled`, once the workflow has acted on that     |
@@ -52,6 +53,7 @@ CANCEL = "cancel"
 CANCEL_RAISED = f"failed:{CANCEL}"
 WORK = "work"
 CALL_ACK = "call-ack"
+CUSTOM_CODEC = "codec"
 UNTIL_PREFIX = "until:"
 WAKE_TASK = "rota.wake"
 """The name of the batch callback that wakes a parent."""

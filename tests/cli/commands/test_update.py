@@ -157,12 +157,24 @@ def test_incomplete_command_is_a_usage_error(cli: Cli, line: str) -> None:
     assert (result.code, "--help" in result.err) == (2, True)
 
 
-def test_step_done_by_hand_is_encoded_and_not_audited(make_shop: Any, with_app: Any, store: rota.Store) -> None:
+def test_plan_for_an_id_does_not_claim_to_cover_every_queue(cli: Cli, store: rota.Store) -> None:
+    job_id = store.queue("mail").enqueue({}, delay=60)
+
+    for line, summary in ("update --priority 1", "update {}"), ("purge", "delete {}"), ("run-now", "make {} ready"):
+        assert cli.ok(*line.split(), str(job_id), "--dry-run").out.startswith(
+            f"Would {summary.format(f'job {job_id}')}."
+        )
+
+
+def test_step_done_by_hand_is_encoded_and_not_audited(
+    make_shop: Any, with_app: Any, cli: Cli, store: rota.Store
+) -> None:
     """Contract: F17."""
     shop = make_shop(is_sealed=True)
     job = shop.flow.enqueue()
     shop.app.drain(raises=False)
 
+    assert "--app" in cli("redrive", str(job.id), "--step", "pay", "--value", '"ch_1"').err
     assert "must be JSON" in with_app(f"redrive {job.id} --step pay --value ch_1").err
     assert "Would record step 'pay'" in with_app(f"redrive {job.id} --step pay --value 1 --dry-run").out
     assert with_app(f'redrive {job.id} --step pay --value "ch_1"').code == 0

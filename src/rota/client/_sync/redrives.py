@@ -144,6 +144,8 @@ def plan_repair(
         raise PayloadError(
             f"cannot read the payload of job {job.id} ({error}): use the codec of the app that enqueued it (--app)"
         ) from None
+    if checkpoints.CUSTOM_CODEC in stored and session.codec is None:
+        raise PayloadError(f"job {job.id} stores its steps with a custom codec: use the app that runs it (--app)")
     text = to_text(session.checkpoint_codec, value, session.max_payload_bytes)
     if len(text.encode()) + sum(len(row.value.encode()) for row in stored.values()) > checkpoints.MAX_BYTES:
         raise PayloadError(
