@@ -13,7 +13,6 @@ import rota
 import rota.web
 from admin.conftest import form_fields
 from rota.testing import ManualClock
-from rota.web import actions
 from rota.web.views import actions as views
 from support.dashboard import Shop
 

@@ -10,7 +10,9 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from rota.admin.plans import Outcome, Plan, Refused
 from rota.admin.selection import Scope
-from rota.web.actions import ACTIONS, INPUT_LABELS, MAX_JOBS, OVERRIDE_LABELS, ActionForm, Link, origin
+from rota.web.actions import ACTIONS
+from rota.web.actions.base import INPUT_LABELS, OVERRIDE_LABELS, ActionForm, Link, origin
+from rota.web.actions.jobs import MAX_JOBS
 from rota.web.context import Context, Page
 from rota.web.flash import Flash, set_flash
 from rota.web.forms import PLAN_FIELD, Form, read_form

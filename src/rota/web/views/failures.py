@@ -11,8 +11,9 @@ from rota import AsyncStore, DeadLetterFilter
 from rota.admin._async.workers import has_worker
 from rota.admin.status import Status, job_status, missing_status
 from rota.client.options import ALL, given
-from rota.web.actions import DEFAULT_RATE, MAX_JOBS, Link, origin
-from rota.web.actions import redrive as redrive_form
+from rota.web.actions.base import Link, origin
+from rota.web.actions.jobs import DEFAULT_RATE, MAX_JOBS
+from rota.web.actions.jobs import redrive as redrive_form
 from rota.web.context import PAGE_SIZE, Context, Page
 from rota.web.error_groups import ErrorReport, load_errors
 from rota.web.forms import Form

@@ -1,28 +1,16 @@
-"""The forms of the actions in `rota.admin`. Each has a confirmation page and an equivalent CLI command.
-
-To add one, write a function that builds an `ActionForm` from the fields, and register it in `ACTIONS`. Its key there
-is both its URL, `/actions/<key>`, and the permission passed to `authorize`.
-"""
+"""The forms of the actions on jobs, workflows and batches."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from typing import Any, NamedTuple, cast, get_args
-from urllib.parse import parse_qs
+from typing import Any, cast, get_args
 
-from rota.admin._async.actions import Action
 from rota.admin._async.batches import CancelBatch
-from rota.admin._async.groups import Erase, PauseGroup, ResumeGroup
+from rota.admin._async.groups import Erase
 from rota.admin._async.jobs import Cancel, Purge, Redrive, RunNow
-from rota.admin._async.overrides import GROUP_LIMIT_LABELS, ConfigureGroup
-from rota.admin._async.queues import LIMIT_LABELS, Configure, Pause, Resume
 from rota.admin._async.repairs import RepairWorkflow
-from rota.admin._async.schedules import ChangeSchedule, Operation
 from rota.admin._async.signals import EndWait, Signal
-from rota.admin._async.store import PauseStore, ResumeStore
 from rota.admin._async.updates import EditAndRetry, Update
 from rota.client.changes import Changes
 from rota.client.options import job_filter, job_id
@@ -33,6 +21,7 @@ from rota.utils import units
 from rota.utils.commands import Command
 from rota.utils.formatting import format_iso, format_json, pluralize
 from rota.web import edits
+from rota.web.actions.base import INPUT_LABELS, ActionForm, Input, Link, inputs
 from rota.web.context import Context
 from rota.web.filters import FIELDS, read_filters, read_time
 from rota.web.forms import PLAN_FIELD, Form
@@ -42,91 +31,17 @@ from rota.web.series import TIME_RANGES
 MAX_JOBS = 100_000
 """How many jobs one action covers. A request has to read them all, and its form carries their IDs."""
 DEFAULT_RATE = 50
-INPUT_LABELS = {
-    **LIMIT_LABELS,
-    "reason": "Reason",
-    "duration": "Duration",
-    "value": "Value (JSON)",
-    edits.FIELD: "Argument (NAME=VALUE)",
-    "priority": "Priority",
-    "max_attempts": "Maximum attempts",
-    "run_at": "Run at (UTC, such as 2030-01-31T08:00)",
-    "move_to": "Move to queue",
-}
-"""The fields that a user fills in."""
-OVERRIDE_LABELS = {"replace": "Replace the earlier pause", "early": "Send it ahead of the wait"}
 
 _MAX_ARGUMENT_INPUTS = 50
-_PAGE = re.compile(r"/|(/(?!actions\b)[a-z]+)(/[a-z0-9]+)?")
 _LIVE_STATES = ("pending", "processing", *get_args(Waiting))
 _IDLE_STATES = ("pending", "dead", *get_args(Waiting))
 _UPDATE_INPUTS = (edits.FIELD, "priority", "max_attempts", "run_at", "move_to")
-_PAUSE_SECONDS = {"10m": 600, "1h": 3_600, "1d": 86_400}
-_PAUSE_LABELS = {"": "Until resumed", "10m": "For 10 minutes", "1h": "For 1 hour", "1d": "For 1 day"}
-_SCHEDULE_OPERATIONS = {
-    "run": 'Enqueues a job now, unless overlap="skip" or a unique key prevents it. The next run time is unchanged.',
-    "pause": "Runs missed while paused are skipped.",
-    "resume": "The schedule continues with its next run.",
-    "delete": "Existing jobs are kept. If your app declares this schedule, the next worker to start recreates it.",
-}
 _CANCEL_DESCRIPTION = (
     "Plain jobs are deleted. A running one may complete, but its result is discarded. Workflows that have started run "
     "their cleanup first, and a dead one is redriven for that. So does any job that has been sent a signal, unless it "
     "is not yet due: that one becomes a dead letter."
 )
 _FORCE_CANCEL_DESCRIPTION = "Deletes workflows and their children at once. Their cleanup is skipped."
-
-
-class Input(NamedTuple):
-    """A text field on the confirmation page, or a drop-down list if it has choices."""
-
-    name: str
-    label: str
-    choices: Mapping[str, str] = {}
-    current: str | None = None
-    """The value that it replaces."""
-
-
-class Link(NamedTuple):
-    """A page of the dashboard."""
-
-    path: str
-    query: Mapping[str, Any] = {}
-
-
-@dataclass(frozen=True, kw_only=True)
-class ActionForm:
-    """An action, and how the dashboard presents it."""
-
-    action: Action
-    button: str
-    description: str
-    command: Command
-    """The equivalent command, for the audit log."""
-    typed_command: Command | None = None
-    """Replaces `command` on the confirmation page."""
-    home: Link
-    """Where to go afterwards, if not back to where the user came from."""
-    is_wizard: bool = False
-    """Whether to go to `home` in any case."""
-    inputs: Sequence[Input] = ()
-    load_inputs: Callable[[], Awaitable[list[Input]]] | None = None
-    """Returns the inputs that depend on the store, which go before the others."""
-    also_needs: Sequence[str] = ()
-    """The permissions that it needs besides its own."""
-
-
-def origin(back: str | None) -> Link | None:
-    """Return the page that a `back` field names. Any other target is ignored, to prevent an open redirect."""
-    path, _, query = (back or "").partition("?")
-    return Link(path, parse_qs(query)) if _PAGE.fullmatch(path) else None
-
-
-def _inputs(*names: str) -> list[Input]:
-    return [Input(name, INPUT_LABELS[name], _PAUSE_LABELS if name == "duration" else {}) for name in names]
-
-
-# Jobs
 
 
 def read_selection(context: Context, form: Form, state: State | Waiting | None) -> Selection:
@@ -189,7 +104,7 @@ def _job_list(form: Form) -> Link:
     return Link("/jobs", {field: form.get(field) for field in ("queue", "group", "state")})
 
 
-def _cancel(context: Context, form: Form) -> ActionForm:
+def cancel(context: Context, form: Form) -> ActionForm:
     force, is_bulk = bool(form.get("force")), bool(form.get("all")) and not form.get("id")
     state = cast("State | Waiting", form.choice("state", _LIVE_STATES) or form.require("state")) if is_bulk else None
     selection = read_selection(context, form if is_bulk else form.without("cause"), state)
@@ -207,7 +122,7 @@ def _cancel(context: Context, form: Form) -> ActionForm:
     )
 
 
-def _run_now(context: Context, form: Form) -> ActionForm:
+def run_now(context: Context, form: Form) -> ActionForm:
     state = cast(Waiting, form.choice("state", get_args(Waiting)) or "retrying") if form.get("all") else None
     selection = replace(read_selection(context, form, state), by_failure=state == "retrying")
     return ActionForm(
@@ -251,7 +166,7 @@ def _erase(form: Form) -> ActionForm:
     )
 
 
-def _purge(context: Context, form: Form) -> ActionForm:
+def purge(context: Context, form: Form) -> ActionForm:
     if form.get("erase"):
         return _erase(form)
     is_error_group = form.get("cause") and not form.get("id")
@@ -268,7 +183,7 @@ def _purge(context: Context, form: Form) -> ActionForm:
     )
 
 
-def _update(context: Context, form: Form) -> ActionForm:
+def update(context: Context, form: Form) -> ActionForm:
     is_retry, is_bulk = bool(form.get("retry")), bool(form.get("all")) and not form.get("id")
     state = cast("State | Waiting", form.choice("state", _IDLE_STATES) or form.require("state")) if is_bulk else None
     selection = read_selection(context, form if is_bulk else form.without("cause"), "dead" if is_retry else state)
@@ -308,7 +223,7 @@ def _update(context: Context, form: Form) -> ActionForm:
         command=audited,
         typed_command=typed,
         home=_job_list(form),
-        inputs=_inputs(*(name for name in _UPDATE_INPUTS if name not in unused)),
+        inputs=inputs(*(name for name in _UPDATE_INPUTS if name not in unused)),
         load_inputs=partial(_argument_inputs, context, selection),
         also_needs=["redrive"] if is_retry else [],
     )
@@ -324,7 +239,7 @@ async def _argument_inputs(context: Context, selection: Selection) -> list[Input
     return [Input(f"{edits.FIELD}.{name}", name, current=format_json(arguments[name], indent=None)) for name in names]
 
 
-def _repair(context: Context, form: Form) -> ActionForm:
+def repair(context: Context, form: Form) -> ActionForm:
     queue, id = form.name("queue"), job_id(form.integer("id"))
     if form.get("from_step"):
         return ActionForm(
@@ -343,11 +258,11 @@ def _repair(context: Context, form: Form) -> ActionForm:
         command=Command("redrive", queue, id, step=step, value="JSON"),
         typed_command=Command("redrive", queue, id, step=step, value=value or "JSON"),
         home=_job_list(form),
-        inputs=_inputs("value"),
+        inputs=inputs("value"),
     )
 
 
-def _signal(context: Context, form: Form) -> ActionForm:
+def signal(context: Context, form: Form) -> ActionForm:
     queue, id, name = form.name("queue"), form.integer("id"), form.name("name")
     if form.get("end"):
         return ActionForm(
@@ -366,104 +281,11 @@ def _signal(context: Context, form: Form) -> ActionForm:
         command=Command("signal", id, name, "JSON", queue=queue, early=early or None),
         typed_command=Command("signal", id, name, value or "JSON", queue=queue, early=early or None),
         home=_job_list(form),
-        inputs=_inputs("value"),
+        inputs=inputs("value"),
     )
 
 
-# Queues and groups
-
-
-def _pause(context: Context, form: Form) -> ActionForm:
-    (queue, group), reason = _read_place(form), form.get("reason")
-    duration, replaces = form.choice("duration", _PAUSE_SECONDS, "Duration"), bool(form.get("replace"))
-    until = None if duration is None else context.now + _PAUSE_SECONDS[duration]
-    if queue is not None:
-        action: Action = Pause(queue, group, reason, until, replaces)
-    else:
-        action = PauseStore(reason, until, replaces) if group is None else PauseGroup(group, reason, until, replaces)
-    return ActionForm(
-        action=action,
-        button="Pause",
-        description="Workers stop claiming its jobs. Running jobs finish, and enqueueing still works.",
-        command=_place_command("pause", queue, group, reason=reason, until=duration, replace=replaces or None),
-        home=_place(queue, group),
-        inputs=_inputs("reason", "duration"),
-    )
-
-
-def _resume(context: Context, form: Form) -> ActionForm:
-    queue, group = _read_place(form)
-    if queue is not None:
-        action: Action = Resume(queue, group)
-    else:
-        action = ResumeStore() if group is None else ResumeGroup(group)
-    return ActionForm(
-        action=action,
-        button="Resume",
-        description="Workers start claiming its jobs again.",
-        command=_place_command("resume", queue, group),
-        home=_place(queue, group),
-    )
-
-
-def _configure(context: Context, form: Form) -> ActionForm:
-    queue, group = form.name("queue"), form.get("group")
-    labels = LIMIT_LABELS if group is None else GROUP_LIMIT_LABELS
-    typed = {name: value.strip() for name, value in form.fields if name in labels and value.strip()}
-
-    def parse(name: str) -> Any:
-        read = form.rate if name.startswith("rate") else form.count
-        return None if typed[name] == "default" else read(name, LIMIT_LABELS[name])
-
-    changes = {name: parse(name) for name in typed}
-    if group is None:
-        action: Action = Configure(queue, changes, context.dashboard.declared_options(queue))
-    else:
-        action = ConfigureGroup(queue, group, changes)
-    return ActionForm(
-        action=action,
-        button="Update",
-        description="Write rates like 60/m. Leave a field empty to keep its limit, or enter “default” to remove it.",
-        command=Command("configure", queue, group=group, **typed),
-        home=_place(queue, None) if group is None else Link("/queues/groups", {"queue": queue}),
-        inputs=_inputs(*labels),
-    )
-
-
-def _read_place(form: Form) -> tuple[str | None, str | None]:
-    """Read a queue, a group or both. A group alone is that of every queue, and neither, with `all`, is the store."""
-    group = form.get("group")
-    return form.get("queue") if group or form.get("all") else form.name("queue"), group
-
-
-def _place_command(name: str, queue: str | None, group: str | None, **options: object) -> Command:
-    return Command(name, *filter(None, [queue]), all=not (queue or group) or None, group=group, **options)
-
-
-def _place(queue: str | None, group: str | None) -> Link:
-    if queue is None and group is None:
-        return Link("/queues")
-    return Link("/jobs" if group else "/queues/detail", {"queue": queue, "group": group})
-
-
-# Schedules and batches
-
-
-def _schedule(context: Context, form: Form) -> ActionForm:
-    name = form.name("name")
-    operation = cast(Operation, form.choice("operation", _SCHEDULE_OPERATIONS) or form.require("operation"))
-    reason = form.get("reason") if operation == "pause" else None
-    return ActionForm(
-        action=ChangeSchedule(name, operation, reason),
-        button=operation.capitalize(),
-        description=_SCHEDULE_OPERATIONS[operation],
-        command=Command(f"schedules {operation}", name, reason=reason),
-        home=Link("/schedules"),
-        inputs=_inputs("reason") if operation == "pause" else [],
-    )
-
-
-def _cancel_batch(context: Context, form: Form) -> ActionForm:
+def cancel_batch(context: Context, form: Form) -> ActionForm:
     batch_id = form.integer("id")
     return ActionForm(
         action=CancelBatch(batch_id),
@@ -472,19 +294,3 @@ def _cancel_batch(context: Context, form: Form) -> ActionForm:
         command=Command("batches cancel", batch_id, yes=True),
         home=Link("/batches"),
     )
-
-
-ACTIONS: dict[str, Callable[[Context, Form], ActionForm]] = {
-    "cancel": _cancel,
-    "run-now": _run_now,
-    "signal": _signal,
-    "redrive": redrive,
-    "update": _update,
-    "repair": _repair,
-    "purge": _purge,
-    "pause": _pause,
-    "resume": _resume,
-    "configure": _configure,
-    "schedule": _schedule,
-    "batch": _cancel_batch,
-}
