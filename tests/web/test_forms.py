@@ -107,7 +107,7 @@ def test_a_plan_cannot_widen_a_selection(client: Client, store: rota.Store) -> N
 
 
 def test_a_plan_says_when_it_is_cut_off(client: Client, store: rota.Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in actions, views:
+    for module in job_forms, views:
         monkeypatch.setattr(module, "MAX_JOBS", 2)
     store.queue("mails").enqueue_many(range(3))
 
