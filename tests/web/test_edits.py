@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -53,6 +54,19 @@ def test_edit_and_retry_needs_both_permissions(
     job = store.get_job(dead_id)
     assert (job.state, job.payload["copies"], job.payload["card"], job.max_attempts) == ("pending", 20, CARD, 5)
     assert store.audit_log()[0].command == f"rota update mail {dead_id} --set copies=VALUE --max-attempts 5"
+
+
+def test_equivalent_command_asks_for_the_app_if_it_needs_the_codec(tmp_path: Path) -> None:
+    class Custom(rota.JsonCodec):
+        pass
+
+    with rota.open(f"sqlite:///{tmp_path}/jobs.db", codec=Custom()) as store:
+        job_id = store.queue("mail").enqueue({"copies": 1})
+        client = Client(rota.web.app(store, authorize=lambda request, action: True))
+        page = f"/actions/update?queue=mail&id={job_id}"
+
+        assert "--set copies=2 --app YOUR_MODULE --expect-store" in client.text(f"{page}&set=copies=2")
+        assert "--priority 2 --url" in client.text(f"{page}&priority=2")
 
 
 def test_redacted_argument_is_neither_shown_nor_probed_nor_overwritten(
