@@ -12,7 +12,7 @@ from rota.client.options import ALL
 from rota.errors import PayloadError
 from rota.model import checkpoints, deferred, rules
 from rota.model.rows import JobRow, JobUpdate
-from rota.serialization.arguments import decode_arguments
+from rota.serialization.arguments import advise_unreadable, decode_arguments
 from rota.serialization.codecs import Unencoded, decode_headers, to_text
 from rota.utils import units, validation
 from rota.utils.units import Instant
@@ -116,8 +116,8 @@ def read_payload(queue: BoundQueue, job: JobRow) -> Any:
         return decode_arguments(queue.codec, job.payload)
     except PayloadError as error:
         raise PayloadError(
-            f"cannot change the arguments of job {job.id} in queue {queue.name!r}: {error}. Use the codec of the app "
-            "that enqueued it (--app), or leave it out by selecting a queue or task"
+            f"cannot change the arguments of job {job.id} in queue {queue.name!r}: {error}. "
+            + advise_unreadable(job.payload)
         ) from None
 
 

@@ -20,7 +20,7 @@ from rota.errors import PayloadError
 from rota.model import rules
 from rota.model.rows import JobRow, Reason, RowFilter, State, Waiting
 from rota.model.task_calls import visible_headers
-from rota.serialization.arguments import TypedIn, decode_arguments, has_argument
+from rota.serialization.arguments import TypedIn, advise_unreadable, decode_arguments, has_argument
 from rota.serialization.codecs import JSON, decode_or_error, to_strict_json
 from rota.utils import units, validation
 from rota.utils.formatting import format_inline, format_json
@@ -208,8 +208,8 @@ class Selection:
         except PayloadError as error:
             # Skipping the job would report "no match" for a store that was merely opened without its codec.
             raise PayloadError(
-                f"cannot search the arguments of job {job.id} in queue {queue.name!r}: {error}. Use the codec of the "
-                "app that enqueued it (--app), or leave it out by selecting a queue or task"
+                f"cannot search the arguments of job {job.id} in queue {queue.name!r}: {error}. "
+                + advise_unreadable(job.payload)
             ) from None
         return all(map(has_argument, repeat(payload), self.args, self.args.values()))
 

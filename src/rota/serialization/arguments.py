@@ -47,6 +47,13 @@ def decode_arguments(codec: Codec, stored: str | Unencoded) -> Any:
     return decode(codec, stored)
 
 
+def advise_unreadable(stored: str | Unencoded) -> str:
+    """Return what to do about a payload that `decode_arguments` has refused."""
+    if is_celery_message(stored):
+        return "Leave it out by selecting a queue or task"
+    return "Use the codec of the app that enqueued it (--app), or leave it out by selecting a queue or task"
+
+
 def has_argument(payload: Any, name: str, wanted: Any) -> bool:
     """Return whether a decoded payload has an argument with this value. `order.id` names a member of `order`."""
     found = _member(payload, name)

@@ -110,6 +110,7 @@ def test_one_unreadable_payload_stops_the_whole_change(cli: Cli, store: rota.Sto
     result = cli("update", "mail", "--set", "body=2", "--yes")
 
     assert (result.code, "Celery message" in result.err, queue.jobs()) == (2, True, before)
+    assert "--app" not in result.err + cli("jobs", "--arg", "body=1").err  # No codec would help.
     assert cli.ok("update", "mail", "--priority", "1", "--yes", "--json").json["count"] == 3
 
 
