@@ -6,11 +6,13 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 import rota
 from rota.cli import main
+from rota.client._sync import deletion
 from rota.testing import ManualClock
 
 from .conftest import Operator, Request
@@ -127,6 +129,22 @@ def test_nothing_of_a_tenant_is_left(
         for lines in exported, raw_dump(url, store).splitlines():
             assert all(any(text in line for line in lines) for text in ("globex", "kept"))
             assert [line for line in lines if "acme" in line or "classified" in line] == []
+
+
+@pytest.mark.parametrize("error", [rota.OutcomeUnknown, rota.EngineUnavailable])
+def test_interrupted_erasure_asks_to_be_repeated(
+    store: rota.Store, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
+) -> None:
+    queue = store.queue("mail")
+    job_id = queue.enqueue({}, group="acme")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(deletion, "delete_jobs", Mock(side_effect=error("the connection broke")))
+        with pytest.raises(rota.OutcomeUnknown, match="may stay paused until you repeat it"):
+            store.erase_group("acme")
+
+    assert queue.claim_one() is None
+    assert store.erase_group("acme").ids == [job_id]
 
 
 def test_running_jobs_and_names_outside_the_group_are_reported(store: rota.Store, clock: ManualClock) -> None:

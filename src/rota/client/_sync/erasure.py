@@ -13,7 +13,8 @@ from rota.client._sync.schedules import Schedules
 from rota.client.bound_queue import BoundQueue
 from rota.client.open_store import OpenStore
 from rota.client.selection import Selection
-from rota.engines.base.bulk import bulk_step, in_chunks
+from rota.engines.base.bulk import in_chunks
+from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
 from rota.model import rules
 from rota.model.rows import JobRow, RowFilter, State
 from rota.records import ErasureResult, Schedule
@@ -31,7 +32,7 @@ def erase_group(session: OpenStore, group: str) -> ErasureResult:
     own = [schedule for schedule in schedules if schedule.item.group == group]
     ids: list[int] = []
     along: set[int] = set()
-    with bulk_step("the erasure", has_changes=True):
+    try:
         # First stop whatever would add to the group, or start its jobs.
         for schedule in own:
             Schedules(session).delete(schedule.name)
@@ -56,6 +57,11 @@ def erase_group(session: OpenStore, group: str) -> ErasureResult:
         session.notifier.wake_all()
         remaining = [job for queue in _known_queues(session) for job in _list_ids(queue, group)]
         left = _describe_left(session, group, len(remaining), schedules)
+    except (EngineBusy, EngineUnavailable, OutcomeUnknown) as error:
+        raise OutcomeUnknown(
+            f"the erasure of group {group!r} was interrupted by a failure of the store: some of its data may be left, "
+            "and the group may stay paused until you repeat it"
+        ) from error
     return ErasureResult(sorted(ids), sorted(along - set(ids)), [schedule.name for schedule in own], remaining, left)
 
 
