@@ -13,6 +13,7 @@ import rota
 import rota.web
 from admin.conftest import form_fields
 from rota.testing import ManualClock
+from rota.web.actions import jobs as job_forms
 from rota.web.views import actions as views
 from support.dashboard import Shop
 
