@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import rota
 from rota.testing import ManualClock
 
 
@@ -39,6 +40,20 @@ def test_delayed_and_retrying_jobs_show_their_due_time(queue: Any) -> None:
     assert why(queue.explain(delayed)) == ("it is delayed", 1000.0, 1060.0)
     assert queue.explain(delayed).advice == f"start it now with run_now({delayed})"
     assert why(queue.explain(failed)) == ("it is waiting for its next attempt", 1000.0, 1030.0)
+
+
+def test_job_whose_arguments_do_not_fit_is_not_mistaken_for_a_new_task() -> None:
+    app = rota.App()
+    app.task(name="greet")(lambda name: None)
+    with app.testing():
+        queue = app.store.queue("default")
+        job = queue.enqueue({"nom": "Ada"}, name="greet")
+        app.drain(raises=False)
+
+        explanation = queue.explain(job)
+
+    assert explanation.reason == "its arguments did not fit the task when a worker last tried it"
+    assert "change the arguments" in explanation.advice
 
 
 def test_running_job_names_its_worker(queue: Any, clock: ManualClock) -> None:

@@ -130,6 +130,7 @@ def test_stored_failure_is_only_undone_from_its_step(shop: Shop, kind: str) -> N
     shop.app.drain(raises=False)
     assert (result.record().state, shop.calls) == ("dead", {"pages": 1, "refund": 1})
     assert shop.queue.explain(result.id).advice.endswith(f"redrive([{result.id}], from_step='pages')")
+    assert "If the workflow has undone earlier steps" in shop.queue.explain(result.id).advice
 
     shop.queue.redrive([result.id], from_step="pages")
 
