@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -50,16 +51,22 @@ def fill(store: rota.Store, count: int, groups: int = 1, queue: str = "q", **opt
     return handle
 
 
+def periodic_polls(since: float) -> float:
+    """Return how many polls the clock alone accounts for, which a slow machine makes more."""
+    return (time.monotonic() - since) / poller.POLL_INTERVAL
+
+
 def test_each_job_of_a_group_costs_one_call(store: rota.Store, running: Running) -> None:
     faults, seen = Faults(store), list[int]()
     worker = start(running, store, lambda payload: seen.append(payload) or "a result that is not kept")
     faults.calls.clear()
+    started = time.monotonic()
     fill(store, 50)
     until(lambda: counts(worker.app) == {"acked": 50})
 
     assert seen == list(range(50))
     assert (faults.calls["exchange"], faults.calls["settle"]) == (50, 0)
-    assert faults.calls["claim"] + faults.calls["poll"] <= 10
+    assert faults.calls["claim"] + faults.calls["poll"] <= 10 + periodic_polls(started)
 
 
 @pytest.mark.parametrize("keep_done", [0, 60], ids=["exchanged", "with results"])
@@ -67,12 +74,13 @@ def test_no_claim_is_made_for_groups_that_the_worker_holds(store: rota.Store, ru
     faults = Faults(store)
     worker = start(running, store, lambda payload: payload)
     faults.calls.clear()
+    started = time.monotonic()
     fill(store, 400, groups=40, keep_done=keep_done)
     until(lambda: counts(worker.app) == {"acked": 400})
 
     # Each settlement frees groups, and so earns a claim. How the jobs fall into batches depends on timing.
-    assert faults.calls["claim"] <= faults.calls["settle"] + 8
-    assert faults.calls["poll"] <= 4
+    assert faults.calls["claim"] <= faults.calls["settle"] + 8 + periodic_polls(started)
+    assert faults.calls["poll"] <= 4 + periodic_polls(started)
     assert bool(faults.calls["exchange"]) != bool(keep_done)
 
 

@@ -98,9 +98,9 @@ def test_a_crash_on_the_last_attempt_fails_the_task(site: Project) -> None:
     site.clock.advance(31)
     assert site.drain() == 0
     result.refresh()
-    assert (result.status, result.worker_ids, site.jobs.calls) == (FAILED, ["unknown"], [])
+    assert (result.status, result.worker_ids, site.jobs.calls) == (FAILED, ["crashes"], [])
     (error,) = result.errors
-    assert (error.exception_class, error.traceback) == (TaskAborted, "max attempts exceeded")
+    assert (error.exception_class, error.traceback) == (TaskAborted, "worker lost")
 
 
 def test_a_crash_is_retried_if_attempts_remain(make: Callable[..., Project]) -> None:

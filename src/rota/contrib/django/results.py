@@ -20,7 +20,7 @@ from rota.worker.errors import IncompatiblePayload, format_error
 
 # Holds the random part of a result ID, and marks a job as a django.tasks call.
 TOKEN_HEADER = "django-task"
-# Rota records no worker for attempts that crashed, and keeps only the last five failures.
+# Rota records no worker for a crashed attempt unless it was the last, and keeps only the last five failures.
 UNKNOWN_WORKER = "unknown"
 _STATUS = {
     "pending": TaskResultStatus.READY,
