@@ -67,7 +67,7 @@ def test_search_sort_and_delete_all_matches(page: Page, store: rota.Store) -> No
     page.goto("/jobs")
     page.get_by_label("Search arguments").fill("spam")
     page.get_by_label("Sort order").select_option("oldest")
-    page.wait_for_url("**order=oldest")
+    page.wait_for_url("**order=oldest*")
     expect(page.locator("tbody code")).to_have_text(['"spam 1"', '"spam 2"'])
     page.get_by_label("Select all").check()
     page.get_by_role("button", name="Delete").click()

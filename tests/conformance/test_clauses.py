@@ -9,7 +9,7 @@ from conformance import suite
 CLAUSES = {"C": 11, "L": 13, "Q": 20, "T": 7, "R": 4, "D": 4, "P": 4, "X": 8, "S": 6, "B": 3, "W": 6}
 ALL = {f"{section}{number}" for section, last in CLAUSES.items() for number in range(1, last + 1)} | {"E"}
 # The other workflow clauses are implemented above the engines (see tests/tasks/workflows).
-ALL |= {"F1", "F2", "F5", "F6", "F7", "F8", "F11", "F12", "F13", "F14", "F15", "F16"}
+ALL |= {"F1", "F2", "F5", "F6", "F7", "F8", "F11", "F12", "F13", "F14", "F15", "F16", "F17"}
 ALL |= {"R6", "R7", "O2"}
 TESTS = {name: getattr(suite, name) for name in suite.__all__ if name.startswith("test_")}
 

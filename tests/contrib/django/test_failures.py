@@ -100,7 +100,7 @@ def test_a_crash_on_the_last_attempt_fails_the_task(site: Project) -> None:
     result.refresh()
     assert (result.status, result.worker_ids, site.jobs.calls) == (FAILED, ["crashes"], [])
     (error,) = result.errors
-    assert (error.exception_class, error.traceback) == (TaskAborted, "worker lost")
+    assert (error.exception_class, error.traceback) == (TaskAborted, "max attempts exceeded")
 
 
 def test_a_crash_is_retried_if_attempts_remain(make: Callable[..., Project]) -> None:

@@ -13,6 +13,7 @@ from django.utils import timezone
 
 from rota.contrib.django.discovery import find_imported, find_task
 from rota.contrib.django.framework import InvalidTask, TaskError, TaskResult, TaskResultStatus, normalize_json
+from rota.model.rules import WORKER_LOST
 from rota.utils.exports import public
 from rota.utils.tracebacks import error_message
 from rota.utils.validation import describe_multiple_values
@@ -66,6 +67,7 @@ def from_job(job: Any, backend: str) -> Any:
             'module, add its module to "modules" in the OPTIONS of TASKS'
         )
     attempts = [(failure.at - failure.seconds, failure.worker_id) for failure in failures]
+    failures = [failure for failure in failures if failure.error != WORKER_LOST]  # `job.reason` stands for a crash.
     errors = [failure.error for failure in failures] or ([job.last_error] if job.last_error else [])
     if state != "dead":  # Waiting for a worker that accepts the arguments is not a failure.
         errors = [error for error in errors if not error.startswith(_MISMATCH)]
