@@ -28,14 +28,15 @@ conda_forge.failures["valkey-server-9"] = "no network"
 # Makes a dependency warn in a call that Rota makes, in every Python process.
 WITH_WARNINGS = """
 import warnings
-import pydantic
+import rota
 
-def warn_and_init(*args, init=pydantic.TypeAdapter.__init__, **kwargs):
-    for category in [{categories}]:
-        warnings.warn("planted", category)
-    init(*args, **kwargs)
+for cls in rota.App, rota.InMemoryTransport:
+    def warn_and_init(*args, init=cls.__init__, **kwargs):
+        for category in [{categories}]:
+            warnings.warn("planted", category)
+        init(*args, **kwargs)
 
-pydantic.TypeAdapter.__init__ = warn_and_init
+    cls.__init__ = warn_and_init
 """
 
 
