@@ -169,9 +169,7 @@ CREATE TABLE rota.queues (
     max_running_per_group integer,
     group_rate_interval bigint,
     group_rate_burst bigint,
-    limit_keys text[] COLLATE pg_catalog."C",
-    has_overrides boolean DEFAULT false NOT NULL,
-    longest_override_interval bigint
+    limit_keys text[] COLLATE pg_catalog."C"
 );
 CREATE FUNCTION rota._apply_changes(p_options rota.queues, p_state rota.groups, p_changes rota.dirty_groups[]) RETURNS rota.groups LANGUAGE plpgsql IMMUTABLE
     AS $$
@@ -328,6 +326,10 @@ CREATE FUNCTION rota._group_starts_at(p_now bigint, p_options rota.queues, p_sta
 $$;
 CREATE FUNCTION rota._group_state(p_group_key text) RETURNS SETOF rota.groups LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._has_checkpoint(p_queue text, p_id bigint, p_name text) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._has_overrides(p_options rota.queues) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT starts_with(p_options.options, ' ')
+$$;
 CREATE FUNCTION rota._head_order(j rota.jobs, p_transport boolean, p_last_claims jsonb) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
     SELECT CASE
@@ -418,11 +420,13 @@ CREATE FUNCTION rota._lock_key(p_now bigint, p_queue text, p_key text) RETURNS b
 CREATE FUNCTION rota._lock_ready(p_now bigint, p_options rota.queues, p_ready nummultirange, p_n bigint, p_min_priority bigint, p_skip_suspects boolean, OUT o_jobs rota.candidate[], OUT o_head_priority integer) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_resumable_job(p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_successors(p_now bigint, p_heads rota.candidate[], p_n bigint) RETURNS SETOF rota.candidate LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._longest_group_interval(p_options rota.queues) RETURNS bigint LANGUAGE sql IMMUTABLE
-    AS $$
-    SELECT greatest(p_options.group_rate_interval, p_options.longest_override_interval)
-$$;
+CREATE FUNCTION rota._longest_group_interval(p_options rota.queues) RETURNS bigint LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._longest_override_interval(p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._mark_checkpointed(p_queue text, p_id bigint) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._mark_overrides(p_json text, p_has_overrides boolean) RETURNS text LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE WHEN p_has_overrides THEN ' ' ELSE '' END || ltrim(p_json)
+$$;
 CREATE VIEW rota.finished_job_rows AS
  SELECT finished_jobs.queue,
     finished_jobs.id,
@@ -1238,16 +1242,17 @@ INSERT INTO rota.jobs VALUES (96, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (97, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000097, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",0]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (98, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 1, false, false, false, false, 'calls', 'blocked', -9999819999996699999999999999999999999902, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",1]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (99, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, false, 'calls', 'blocked', -19999819999996699999999999999999999999901, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.limits VALUES ('group:calls', NULL, NULL, 100000, NULL, NULL, 0, 0, '{}');
 INSERT INTO rota.limits VALUES ('group:callsx', 3, '10/s', 100000, 1, NULL, 0, 0, '{}');
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 4, 1, 'f2bb0a9dfc88f0ed', '2027-01-05 16:33:08.398273+00', false, '2027-01-05 16:33:07.856009+00', 16386);
+INSERT INTO rota.meta VALUES (true, 4, 1, '2614376c38801a3a', '2027-01-05 17:16:23.029483+00', false, '2027-01-05 17:16:22.689791+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 79 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
-INSERT INTO rota.queues VALUES ('calls', '{"max_running":5,"max_running_per_group":2,"rate_per_group":"1/s","limits":["api"]}', false, false, false, 3, 2, 1000000, 1, '{own:calls,shared:api}', true, 100000);
-INSERT INTO rota.queues VALUES ('events', '{"on_dead":"pause","transport":true,"max_attempts":2}', true, true, true, 2, 1, NULL, NULL, NULL, false, NULL);
-INSERT INTO rota.queues VALUES ('steps', '{"ordered":true,"on_dead":"pause"}', true, false, true, 3, 1, NULL, NULL, NULL, false, NULL);
+INSERT INTO rota.queues VALUES ('calls', ' {"max_running":5,"max_running_per_group":2,"rate_per_group":"1/s","limits":["api"]}', false, false, false, 3, 2, 1000000, 1, '{own:calls,shared:api}');
+INSERT INTO rota.queues VALUES ('events', '{"on_dead":"pause","transport":true,"max_attempts":2}', true, true, true, 2, 1, NULL, NULL, NULL);
+INSERT INTO rota.queues VALUES ('steps', '{"ordered":true,"on_dead":"pause"}', true, false, true, 3, 1, NULL, NULL, NULL);
 INSERT INTO rota.ready_samples VALUES ('day', 1799971200000000, 'mails', 3);
 INSERT INTO rota.ready_samples VALUES ('day', 1799971200000000, 'steps', 9);
 INSERT INTO rota.ready_samples VALUES ('hour', 1800000000000000, 'mails', 3);

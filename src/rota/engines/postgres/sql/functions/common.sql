@@ -18,7 +18,7 @@ CREATE OR REPLACE FUNCTION _queue_options(p_queue text) RETURNS queues LANGUAGE 
 BEGIN
     RETURN coalesce(
         (SELECT q FROM queues q WHERE name = p_queue),
-        ROW(p_queue, '{}', false, false, false, {DEFAULT_ATTEMPTS}, NULL, NULL, NULL, NULL, false, NULL)::queues);
+        ROW(p_queue, '{}', false, false, false, {DEFAULT_ATTEMPTS}, NULL, NULL, NULL, NULL)::queues);
 END $$;
 
 -- The pause in effect for a group, or for the whole queue if p_group is empty.
