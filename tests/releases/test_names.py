@@ -63,7 +63,7 @@ def is_break(breakage: griffe.Breakage) -> bool:
         return not ancestors.issuperset(map(str, breakage.old_value))
     if breakage.obj.name in ("__exit__", "__aexit__"):  # Only Python calls these, with three positional arguments.
         return breakage.kind is griffe.BreakageKind.OBJECT_REMOVED
-    return breakage.kind not in IGNORED
+    return breakage.kind not in IGNORED and breakage.obj.name != "__getattr__"  # Rota's only reword an error.
 
 
 def command_lines(root: Path) -> set[str]:

@@ -1,7 +1,7 @@
 """The public filters. `selection` validates and applies them."""
 
 from collections.abc import Mapping
-from dataclasses import KW_ONLY, dataclass, field, fields
+from dataclasses import dataclass, field, fields
 from typing import Any, Literal
 
 from rota.client.options import ALL, All, StateName, refuse_none
@@ -48,7 +48,7 @@ class JobFilter:
 
 
 @public()
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, init=False)
 class DeadLetterFilter(JobFilter):
     """A `JobFilter` for dead letters, with the fields that only failures have. An empty one selects them all.
 
@@ -58,10 +58,31 @@ class DeadLetterFilter(JobFilter):
 
     error: str | All = ALL
     """A substring of the last error or the cause, such as the exception type."""
-    _: KW_ONLY
     reason: Reason | All = ALL
     """Why the job died, as in `JobRecord.reason`."""
     cause: str | All = ALL
     """An exact `ErrorGroup.cause`."""
     state: Literal["dead"] = "dead"
     """Always `"dead"`."""
+
+    # A generated constructor would put the inherited fields first.
+    def __init__(
+        self,
+        error: str | All = ALL,
+        name: str | All = ALL,
+        group: str | All = ALL,
+        since: Instant | All = ALL,
+        until: Instant | All = ALL,
+        reason: Reason | All = ALL,
+        cause: str | All = ALL,
+        *,
+        state: Literal["dead"] = "dead",
+        key: str | All = ALL,
+        headers: Mapping[str, str] | All = ALL,
+        args: Mapping[str, Any] | All = ALL,
+    ) -> None:
+        for field_name, value in {"error": error, "reason": reason, "cause": cause}.items():
+            object.__setattr__(self, field_name, value)
+        JobFilter.__init__(
+            self, state=state, name=name, group=group, key=key, headers=headers, args=args, since=since, until=until
+        )
