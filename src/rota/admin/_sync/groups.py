@@ -15,6 +15,7 @@ from rota.client._sync.descendants import Reach
 from rota.client.bound_queue import BoundQueue
 from rota.client.selection import Selection
 from rota.client.stores import Store
+from rota.model import rules
 from rota.model.rows import JobRow
 from rota.utils.formatting import format_time, pluralize
 
@@ -106,7 +107,7 @@ class Erase(JobAction):
 
     def leave_out(self, queue: BoundQueue, jobs: list[JobRow]) -> dict[int, str]:
         now = queue.session.engine.now()
-        return {job.id: "running" for job in jobs if erasure.is_running(job, now)}
+        return {job.id: "running" for job in jobs if rules.has_valid_lease(job, now)}
 
     def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
         plan = super().plan(store)

@@ -15,7 +15,7 @@ from rota.client.selection import Selection
 from rota.engines.base.bulk import in_chunks
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
 from rota.model import rules
-from rota.model.rows import JobRow, RowFilter, State
+from rota.model.rows import RowFilter, State
 from rota.records import ErasureResult, Schedule
 from rota.utils.formatting import pluralize
 
@@ -64,11 +64,6 @@ async def erase_group(session: OpenStore, group: str) -> ErasureResult:
     return ErasureResult(sorted(ids), sorted(along - set(ids)), [schedule.name for schedule in own], remaining, left)
 
 
-def is_running(job: JobRow, now: int) -> bool:
-    """Return whether a worker may be running a job, and so still has its arguments, and will write its outcome."""
-    return job.state == "processing" and (job.claim_expires_at or 0) >= now
-
-
 async def list_schedules(session: OpenStore) -> list[Schedule]:
     """Return all of a store's schedules."""
     found: list[Schedule] = []
@@ -90,7 +85,7 @@ async def _delete_jobs(queue: BoundQueue, group: str, along: set[int]) -> list[i
     ):
         by_state = defaultdict[State, list[int]](list)
         for job in reversed(jobs):
-            if not is_running(job, session.engine.now()):
+            if not rules.has_valid_lease(job, session.engine.now()):
                 by_state[job.state].append(job.id)
         for state, ids in by_state.items():
             below = await find_descendants(queue, ids, "erase")

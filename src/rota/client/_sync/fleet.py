@@ -62,7 +62,7 @@ def _has_leases(session: OpenStore, now: int) -> bool:
     """Return whether any job has a valid lease. One that a crashed worker has left stays processing during a pause."""
     for name in runtime.call(session.engine, session.engine.queues):
         for job in paging.scan(BoundQueue(session, name), RowFilter("processing"), sys.maxsize):
-            if not rules.is_lease_expired(job.claim_expires_at or 0, now):
+            if rules.has_valid_lease(job, now):
                 return True
     return False
 
