@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-VERSION, COMMIT = "0.1.0", "314224c0f06456aad561f939e3b51217b34de481"
+VERSION, COMMIT = "0.2.0", "c1dc382d73d9d796db6f888658dd0bb08cbc5dec"
 FILES = ["src", "docs/reference", "tests/packaging/public_api.txt"]
 
 

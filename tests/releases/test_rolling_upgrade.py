@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -100,7 +99,7 @@ def test_no_job_is_lost_repeated_or_reordered(fleet: Fleet) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
 @pytest.mark.parametrize(("parent", "children"), [(OLD, NEW), (NEW, OLD)])
-def test_a_parent_is_woken_by_the_other_version(fleet: Fleet, engine: str, parent: str, children: str) -> None:
+def test_a_parent_is_woken_by_the_other_version(fleet: Fleet, parent: str, children: str) -> None:
     shutil.copy(Path(__file__).with_name("orders.py"), fleet.folder)
     for version, *arguments in [
         (OLD, "-m", "rota", "migrate"),
@@ -112,25 +111,19 @@ def test_a_parent_is_woken_by_the_other_version(fleet: Fleet, engine: str, paren
 
     with rota.open(fleet.url) as store:
         queue = store.queue("parents")
-        # Only on PostgreSQL does the old worker run the new code, which is stored in the database.
-        needs_job = parent == OLD or engine != "postgresql"
-        assert [job.name for job in queue.peek()] == ["rota.wake" if needs_job else "total"]
+        assert [job.name for job in queue.peek()] == ["total"]
         assert fleet.start(children, "orders.py", "parents").wait(WAIT_TIMEOUT) == 0
         assert [job.result for job in queue.jobs()] == [6]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
-def test_an_old_worker_obeys_the_pause_of_the_store_or_prevents_it(fleet: Fleet, engine: str) -> None:
+def test_an_old_worker_obeys_the_pause_of_the_store(fleet: Fleet) -> None:
     """Contract: L13, R7."""
     assert fleet.start(NEW, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
     fleet.start(OLD, *WORKER)
     with rota.open(fleet.url) as store:
         until(store.workers)
-        if engine != "postgresql":
-            with pytest.raises(ValueError, match=re.escape(f"worker {store.workers()[0].id} (Rota {OLD})")):
-                store.pause()
-            return
         store.configure("ledger", group="ada", rate="1000/s")
         fleet.start(OLD, "shop.py", "ada")
         fleet.wait_for_work(OLD, "ada")
