@@ -1,7 +1,7 @@
 # The image for workers and the dashboard. Replace "shop" with your module's name.
 # BASE includes the tag, which hadolint cannot see.
 # hadolint global ignore=DL3006
-ARG BASE=python:3.13-slim
+ARG BASE=python:3.15-slim
 
 FROM ${BASE} AS build
 WORKDIR /srv/shop

@@ -23,15 +23,18 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        group: [tests, long, faults, browser, static, compatibility, newest]
-    # .ci/run installs its system packages from Debian, and newer Pythons from conda-forge.
+        group: [tests, long, faults, browser, static, compatibility]
+    # .ci/run installs its system packages from Debian, and database servers from conda-forge.
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0  # tests/releases runs the last release.
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run ${{ matrix.group }}
 
@@ -43,7 +46,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - name: demo
         run: python3 -m venv .venv && .venv/bin/pip install . && .venv/bin/rota demo
       - name: tests

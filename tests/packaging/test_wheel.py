@@ -101,7 +101,7 @@ def test_metadata(wheel: Path, metadata: Message) -> None:
         path = next(name.split("/")[0] for name in archive.namelist() if ".dist-info/" in name)
         entry_points = archive.read(f"{path}/entry_points.txt").decode()
         assert f"{path}/licenses/LICENSE" in archive.namelist()
-    assert metadata["Requires-Python"] == ">=3.11"
+    assert metadata["Requires-Python"] == ">=3.15"
     required = metadata.get_all("Requires-Dist", [])
     assert all("extra ==" in line for line in required if line.startswith(("psycopg", "redis", "starlette", "django")))
     assert re.search(r"\[console_scripts\]\s+rota = rota\.cli:main", entry_points)
