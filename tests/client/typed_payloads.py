@@ -111,7 +111,7 @@ class Refund:
     id: int
 
 
-Event: TypeAlias = Order | Refund
+Event: TypeAlias = Order | Refund  # noqa: UP040
 
 
 def use_unions(store: rota.Store) -> None:

@@ -16,7 +16,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType
+from typing_extensions import TypeAliasType  # noqa: UP035
 
 import rota
 
@@ -97,7 +97,7 @@ class Article:
         assert self.tag.name
 
 
-TREE = TypeAliasType("TREE", "dict[str, TREE] | list[TREE] | date")
+TREE = TypeAliasType("TREE", "dict[str, TREE] | list[TREE] | date")  # noqa: UP040
 
 
 class Booking(pydantic.BaseModel):

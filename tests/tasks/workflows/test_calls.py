@@ -250,7 +250,7 @@ def test_a_replay_does_not_inspect_its_functions_again(app: rota.App, jobs: Any)
 evaluations: list[None] = []
 
 
-def annotated() -> "evaluations.append(None) or int":
+def annotated() -> "evaluations.append(None) or int":  # noqa: UP037
     return 1
 
 
