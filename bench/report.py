@@ -70,7 +70,7 @@ def current_commit() -> str:
 
     try:
         commit, changes = git("rev-parse", "--short=8", "HEAD"), git("status", "--porcelain", "src")
-    except (OSError, subprocess.CalledProcessError):  # For example, in a source distribution.
+    except OSError, subprocess.CalledProcessError:  # For example, in a source distribution.
         return "unknown"
     return f"{commit} with local changes" if changes else commit
 
@@ -84,14 +84,14 @@ class Results:
     commits: list[str] = field(default_factory=list)
 
     @classmethod
-    def load(cls, path: Path) -> "Results":
+    def load(cls, path: Path) -> Results:
         rows, versions, commits = json.loads(path.read_text())
         return cls({tuple(key): row for key, row in rows}, versions, commits)
 
     def save(self, path: Path) -> None:
         path.write_text(json.dumps([list(self.samples.items()), self.versions, self.commits]))
 
-    def updated_with(self, newer: "Results") -> "Results":
+    def updated_with(self, newer: Results) -> Results:
         samples = {key: self.samples.get(key, {}) | newer.samples.get(key, {}) for key in self.samples | newer.samples}
         return Results(samples, self.versions | newer.versions, list(dict.fromkeys(self.commits + newer.commits)))
 

@@ -53,7 +53,7 @@ async def events(result: rota.Result[str], after: int) -> AsyncIterator[str]:
     try:
         async for entry in result.astream(after=after):
             yield f"id: {entry.id}\ndata: {json.dumps({'run': entry.run, 'token': entry.value})}\n\n"
-    except (rota.JobDead, ValueError):
+    except rota.JobDead, ValueError:
         yield "event: end\ndata: failed\n\n"
     else:
         yield "event: end\ndata: done\n\n"

@@ -88,7 +88,7 @@ def record_attempt() -> Iterator[None]:
     except Suspended:
         record("wait", job)
         raise
-    except (rota.Snooze, IncompatiblePayload):
+    except rota.Snooze, IncompatiblePayload:
         record("release", job)
         raise
     record("end", job)
@@ -189,7 +189,7 @@ def saga(key: str) -> str:
             job.sleep("rest", LEASE)
         else:
             job.gather("legs", [saga.item(f"{key}/leg-0"), reserve.item(f"{key}/leg-1", job.id)])
-    except (rota.Cancelled, rota.ChildFailed):
+    except rota.Cancelled, rota.ChildFailed:
         with job.shield():
             job.step("undo", saga_step, "undo")
         if "/" in key:

@@ -93,7 +93,7 @@ def check_import(store: rota.Store, lines: list[str]) -> bool:
     """Return whether the import succeeded, in which case the store must work."""
     try:
         transfer.load(store.session.engine, transfer.read_export(lines))
-    except (ValueError, rota.RotaError):
+    except ValueError, rota.RotaError:
         return False
     client = dashboard(store)
     assert [client.get(path).status_code for path in PAGES] == [200] * len(PAGES)

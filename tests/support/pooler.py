@@ -110,7 +110,7 @@ class Pooler:
                     return True
                 try:
                     first = _read(client)
-                except (OSError, EOFError):
+                except OSError, EOFError:
                     first = b"X"
                 if first[:1] == b"X":
                     self._roll_back(server)

@@ -23,7 +23,7 @@ def plain(function: Callable[..., Any]) -> Callable[..., Any]:
 class Request:
     """Some libraries return such an object instead of a coroutine."""
 
-    def __await__(self) -> Generator[Any, Any, None]:
+    def __await__(self) -> Generator[Any, Any]:
         yield from ()
 
 

@@ -36,7 +36,7 @@ class Fleet:
         for _ in range(workers):
             self._after(self._rng.random(), partial(self._start_worker, workers))
 
-    def run(self, jobs_per_second: float) -> "Fleet":
+    def run(self, jobs_per_second: float) -> Fleet:
         """Enqueue at random times. Keep the figures of `SECONDS` seconds after the warm-up."""
         at = 1.0
         while jobs_per_second and (at := at + self._rng.expovariate(jobs_per_second)) < WARM_UP + SECONDS:

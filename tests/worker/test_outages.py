@@ -91,7 +91,7 @@ def test_no_job_is_lost_while_sessions_keep_being_terminated(
                     try:
                         queue.enqueue(number, unique_key=f"k{number}", unique_for=600)
                         break
-                    except (rota.EngineUnavailable, rota.OutcomeUnknown, rota.EngineBusy):
+                    except rota.EngineUnavailable, rota.OutcomeUnknown, rota.EngineBusy:
                         time.sleep(0.05)
                 time.sleep(0.01)
     finally:

@@ -60,7 +60,7 @@ class Scope:
                 set(_sums(descendants)),
                 units.integer(last_death, "time", 0, 2**63 - 2),
             )
-        except (ValueError, TypeError, KeyError, RecursionError, zlib.error):
+        except ValueError, TypeError, KeyError, RecursionError, zlib.error:
             raise ValueError("the confirmed plan cannot be read: go back and start again") from None
 
 

@@ -79,7 +79,7 @@ class Supervisor:
         if sys.platform == "win32":
             try:
                 child.send_signal(signal.CTRL_BREAK_EVENT)
-            except (OSError, SystemError):  # There is no console to deliver it.
+            except OSError, SystemError:  # There is no console to deliver it.
                 child.terminate()
         else:
             child.terminate()

@@ -170,7 +170,7 @@ def find_zone(name: str) -> tzinfo:
         return UTC
     try:
         return ZoneInfo(name)
-    except (LookupError, ValueError, OSError):
+    except LookupError, ValueError, OSError:
         raise ValueError(
             f'the time zone {name!r} is not known: use a name such as "Europe/Prague", and if this system has no time '
             "zones, install the package tzdata"

@@ -175,7 +175,7 @@ def _find_owed(row: ScheduleRow, spec: ScheduleSpec, until: int, limit: int) -> 
         trigger = spec.trigger(row.created_at)
         only_latest = spec.missed == "latest"
         return cron.find_due(trigger, row.next_at, until, only_latest=only_latest, within=spec.within, limit=limit)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return [], row.next_at
 
 

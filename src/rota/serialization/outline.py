@@ -55,7 +55,7 @@ class Outline:
             for _ in range(MAX_DEPTH - 1):
                 if not (level := outline._add_level(level)):
                     return outline
-        except (_Unusual, AttributeError):  # A dataclass may lack the value of a field.
+        except _Unusual, AttributeError:  # A dataclass may lack the value of a field.
             pass
         return None
 

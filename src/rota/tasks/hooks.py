@@ -36,7 +36,7 @@ def check_hook(name: HookName, hook: Hook) -> None:
         inspect.signature(hook).bind(*parameters)
     except TypeError as error:
         raise TypeError(f"{expected}, got {label}: {error}") from None
-    except (ValueError, NameError):
+    except ValueError, NameError:
         # Some built-ins have no signature, and lazy annotations may name types that exist only for type checkers.
         return
 

@@ -241,7 +241,7 @@ def _selects_another_store(target: Any, options: dict[str, Any], name: str, valu
     """Return whether adding an option to these arguments of `rota.open` would lead to other jobs."""
     try:
         return store_id(target, options | {name: value}) != store_id(target, options)
-    except (TypeError, ValueError, EngineUnavailable):
+    except TypeError, ValueError, EngineUnavailable:
         return False  # The engine has no such option, or the URL sets its own value.
 
 
@@ -260,5 +260,5 @@ def _check_target(target: object) -> None:
 def _try_pickle(value: object) -> bytes | None:
     try:
         return pickle.dumps(value)
-    except (pickle.PicklingError, TypeError, AttributeError):
+    except pickle.PicklingError, TypeError, AttributeError:
         return None

@@ -20,7 +20,7 @@ def is_on_event_loop() -> bool:
     try:
         # asyncio exports this variant for event loops. It raises no exception, which would slow every job down.
         return sys.modules["asyncio"]._get_running_loop() is not None  # noqa: SLF001
-    except (KeyError, AttributeError):  # Another thread may still be importing it.
+    except KeyError, AttributeError:  # Another thread may still be importing it.
         return False
 
 

@@ -78,7 +78,7 @@ def format_time(instant: float | None, now: float | None = None, *, seconds: boo
         return MISSING
     try:
         time = datetime.fromtimestamp(instant, UTC)
-    except (OverflowError, OSError, ValueError):
+    except OverflowError, OSError, ValueError:
         return "the distant future" if instant > 0 else "the distant past"
     clock = f"{time:%H:%M:%S}" if seconds else f"{time:%H:%M}"
     is_today = now is not None and instant // _DAY == now // _DAY
@@ -107,5 +107,5 @@ def format_json(value: Any, indent: int | None = 2, separators: tuple[str, str] 
         return f"Cannot be decoded: {value}"
     try:
         return json.dumps(value, indent=indent, separators=separators, ensure_ascii=False, default=repr)
-    except (TypeError, ValueError):  # Unsupported keys, or a circular reference.
+    except TypeError, ValueError:  # Unsupported keys, or a circular reference.
         return repr(value)

@@ -33,7 +33,7 @@ def get_flash(context: Context) -> Flash | None:
     """Return the pending message, if any."""
     try:
         return Flash(*json.loads(unquote(context.request.cookies.get(_COOKIE, ""))))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
 
 

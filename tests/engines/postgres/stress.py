@@ -159,7 +159,7 @@ class StressTest:
             request = ClaimRequest(f"worker {number}", rng.randint(1, self.batch))
             try:
                 claims, successors = successors or queue.claim(request).claims, []
-            except (EngineBusy, EngineUnavailable, OutcomeUnknown):
+            except EngineBusy, EngineUnavailable, OutcomeUnknown:
                 # If the claim did commit, its leases will expire.
                 continue
             if not claims:
@@ -212,7 +212,7 @@ class StressTest:
                 in_transaction = False
             except TransactionAborted:
                 transaction.rollback()
-            except (EngineBusy, EngineUnavailable, OutcomeUnknown, psycopg.Error):
+            except EngineBusy, EngineUnavailable, OutcomeUnknown, psycopg.Error:
                 return "unknown"
             except LeaseLost:
                 transaction.rollback()

@@ -124,7 +124,7 @@ def test_key_is_held_as_from_python(store: rota.Store, db: psycopg.Connection[An
     def holds_key(call: Callable[..., object], source: str, options: dict[str, Any]) -> bool | None:
         try:
             call(unique_key=f"{source} {options}", **options)
-        except (ValueError, psycopg.errors.InvalidParameterValue):
+        except ValueError, psycopg.errors.InvalidParameterValue:
             return None
         job = store.queue().claim_one()
         assert job is not None

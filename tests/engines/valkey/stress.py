@@ -63,7 +63,7 @@ def main(url: str, partitions: str, seed: str, log_path: str) -> None:
                     log("tried", [job.id], [job.group])
                     if job.ack():
                         log("acked", [job.id], [job.group])
-            except (EngineUnavailable, OutcomeUnknown):
+            except EngineUnavailable, OutcomeUnknown:
                 time.sleep(0.05)
 
 

@@ -47,7 +47,7 @@ def test_a_half_compensated_saga_is_kept_and_can_be_finished(app: rota.App, jobs
         job.step("room", bookings.append, "room")
         try:
             job.step("ship", refuse) if failure == "step" else job.gather("ship", [child.item()])
-        except (rota.StepFailed, rota.ChildFailed):
+        except rota.StepFailed, rota.ChildFailed:
             with job.shield() if is_fixed else nullcontext():
                 job.sleep("shielded grace period" if is_fixed else "grace period", 60)
                 job.step("undo room", bookings.remove, "room")

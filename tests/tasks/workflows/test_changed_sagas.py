@@ -41,7 +41,7 @@ def test_following_the_dead_letters_advice_cleans_up(app: rota.App, jobs: Any, c
                 begun.append("room")
                 job.step("room", int)
             job.sleep("wait", 3600)
-        except (rota.Cancelled, rota.Fail):
+        except rota.Cancelled, rota.Fail:
             with job.shield():
                 job.step("undo", undone.append, begun)
             if not returns:

@@ -41,7 +41,7 @@ def test_cleanup_refunds_exactly_the_accepted_payment(app: rota.App, jobs: Any, 
             job.sleep("hold", 100, until=paid)
             job.receive(paid, timeout=100)
             raise rota.Fail("cannot ship")
-        except (rota.Cancelled, rota.Fail):
+        except rota.Cancelled, rota.Fail:
             with job.shield():
                 job.step("refund", refund, job.receive(paid, timeout=0))
             raise

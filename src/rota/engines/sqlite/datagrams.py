@@ -74,7 +74,7 @@ class DatagramSocket:
         for path in peers:
             try:
                 self._socket.sendto(message.encode(), path)
-            except (ConnectionRefusedError, FileNotFoundError):
+            except ConnectionRefusedError, FileNotFoundError:
                 with suppress(OSError):
                     os.unlink(path)  # Left behind by a crashed process.
             except OSError:

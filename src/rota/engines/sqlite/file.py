@@ -193,7 +193,7 @@ class DatabaseFile:
                 self._modified_at = status.st_mtime_ns
                 self._next_check_at = now + CHECK_INTERVALS[self.durability]
                 return
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             pass
         except OSError as error:
             if error.errno is None:  # A signal handler raised it, such as a `TimeoutError`.

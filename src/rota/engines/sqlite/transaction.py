@@ -53,7 +53,7 @@ class BaseTransaction(ABC):
         self.write(channels.notify, channel, payload)
 
 
-def begin(writer: Connection, thread: AsyncThreadPool) -> "SqliteTransaction":
+def begin(writer: Connection, thread: AsyncThreadPool) -> SqliteTransaction:
     """Wait for the write lock and begin a transaction. Its async calls run in `thread`."""
 
     def start() -> SqliteTransaction:

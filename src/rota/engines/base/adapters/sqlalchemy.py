@@ -24,7 +24,7 @@ logger = logging.getLogger("rota")
 HOOKS_KEY = "rota.commit_hooks"
 
 # If tasks sharing a connection interleaved their savepoints, one's rollback would undo another's work.
-_locks: "WeakKeyDictionary[Any, asyncio.Lock]" = WeakKeyDictionary()
+_locks: WeakKeyDictionary[Any, asyncio.Lock] = WeakKeyDictionary()
 
 
 class SQLAlchemyAdapter(ConnectionAdapter):
