@@ -258,7 +258,6 @@ class InMemoryLease(Generic[T_co]):
 
 
 def _check_lease(lease: Lease) -> Lease:
-    # Not `isinstance(lease, Lease)`: on Python 3.11 that reads `event`, which raises if a store cannot decode it.
     if not hasattr(lease, "group_id"):
         raise TypeError(f"lease must be what claim() returned, got {lease!r}")
     return lease

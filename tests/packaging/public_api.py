@@ -129,7 +129,7 @@ def instance_attributes(cls: type) -> set[str]:
     if "__init__" not in vars(cls):
         return set()
     pairs = itertools.pairwise(dis.get_instructions(cls.__init__))
-    # Python 3.13 can load the value and its owner in one instruction.
+    # Python can load the value and its owner in one instruction.
     return {
         store.argval
         for load, store in pairs

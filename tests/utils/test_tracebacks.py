@@ -40,7 +40,7 @@ def in_task_group() -> None:
 
 
 def in_comprehension() -> None:
-    # Python 3.12 gives only generators and lambdas a frame of their own.
+    # A generator expression has a frame of its own, unlike a list comprehension.
     sum(int(text) for text in ["1", "x"])
 
 

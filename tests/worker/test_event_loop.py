@@ -174,8 +174,7 @@ def test_eager_task_factory_does_not_nest_handlers(store: rota.Store) -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         run = asyncio.create_task(worker.arun(signals=False))
-        # Python 3.11 has no such factory yet.
-        loop.set_task_factory(getattr(asyncio, "eager_task_factory", None))
+        loop.set_task_factory(asyncio.eager_task_factory)
         try:
             async with asyncio.timeout(WAIT_TIMEOUT):
                 while not is_empty(store.queue("q")):  # noqa: ASYNC110

@@ -89,8 +89,7 @@ def test_patched_process_can_drain(url: str, tmp_path: Path) -> None:
 @pytest.mark.long
 def test_djangos_command_refuses_a_task_module_that_patches(url: str, tmp_path: Path) -> None:
     backend = {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": {"url": url, "modules": ["library"]}}
-    # On Python 3.11, gevent's search for locks evaluates Django's lazy admin site, which raises unless it is installed.
-    apps = ["rota.contrib.django", "django.contrib.admin", "django.contrib.auth", "django.contrib.contenttypes"]
+    apps = ["rota.contrib.django"]
     settings = f"INSTALLED_APPS = {apps}; TASKS = dict(default={backend})"
     write_files(tmp_path, {"settings.py": settings, "library.py": GEVENT})
 

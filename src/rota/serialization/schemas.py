@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import warnings
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NewType, get_origin
@@ -10,7 +9,7 @@ from typing import Any, NewType, get_origin
 import pydantic
 from pydantic_core import CoreConfig, PydanticSerializationUnexpectedValue, core_schema
 
-from rota.serialization import tags, typed_dicts
+from rota.serialization import tags
 from rota.serialization.nested import TABLE_PROBLEM, is_table
 
 # Passed as configuration rather than per call, so that the user's pydantic models keep their own settings.
@@ -32,8 +31,6 @@ def build(annotation: Any) -> Any:
     """Return the schema with which values of a type are stored. Raise TypeError if they cannot be."""
     if (get_origin(annotation) or annotation) in (Callable, type):
         raise TypeError("functions and classes cannot be stored: pass a name instead")
-    if sys.version_info < (3, 12):
-        typed_dicts.add_schemas(annotation, set())
     # TypeAdapter accepts no configuration for a bare dataclass, TypedDict or model.
     wrapped = NewType("wrapped", annotation)  # type: ignore[valid-newtype]
     try:

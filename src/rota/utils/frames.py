@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import inspect
 from contextlib import suppress
 from types import FrameType, FunctionType, TracebackType
-
-_RESUMABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 
 
 def drop_variables(error: BaseException | None) -> None:
@@ -27,8 +24,7 @@ def drop_variables(error: BaseException | None) -> None:
 def _without_variables(entry: TracebackType | None) -> TracebackType | None:
     """Return a copy of a traceback with empty frames. Unlink the original, which `__exit__` calls still refer to.
 
-    `traceback.clear_frames` is not enough. A cleared frame keeps its function's closure, and before Python 3.13,
-    clearing the frame of a suspended coroutine, such as the worker's own, closes that coroutine.
+    `traceback.clear_frames` is not enough, because a cleared frame keeps its function's closure.
     """
     entries, copy = [], None
     while entry is not None:
@@ -37,9 +33,8 @@ def _without_variables(entry: TracebackType | None) -> TracebackType | None:
     for entry in reversed(entries):
         entry.tb_next = copy
         copy = TracebackType(copy, _empty_frame(entry), 0, entry.tb_lineno)
-        if not entry.tb_frame.f_code.co_flags & _RESUMABLE:
-            with suppress(RuntimeError):  # The frame is still running.
-                entry.tb_frame.clear()  # A log record or an earlier error may refer to it too.
+        with suppress(RuntimeError):  # The frame is still running, or suspended.
+            entry.tb_frame.clear()  # A log record or an earlier error may refer to it too.
     return copy
 
 

@@ -1,18 +1,10 @@
-"""Type variables that default to `Any`, so that `Queue` means `Queue[Any]`.
+"""Type variables for public generic classes. They default to `Any`, so that `Queue` means `Queue[Any]`.
 
-Defaults need Python 3.13 or `typing_extensions` at run time, and the core API imports no third-party package. Only type
-checkers read the default, so only they get it.
+Public classes do not use the `class Queue[T]` syntax. Their annotations are strings, and `typing.get_type_hints` looks
+up a method's names in its module, where it would not find the class's type parameters.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeVar
 
-if TYPE_CHECKING:
-    from typing import TypeVar
-
-    T = TypeVar("T", default=Any)
-    T_co = TypeVar("T_co", covariant=True, default=Any)
-else:
-    from typing import TypeVar
-
-    T = TypeVar("T")
-    T_co = TypeVar("T_co", covariant=True)
+T = TypeVar("T", default=Any)
+T_co = TypeVar("T_co", covariant=True, default=Any)

@@ -55,7 +55,7 @@ class _AdoptingLoader(SourceFileLoader):
 class LazyModule:
     """Stands in for a module, and imports it when one of its names is first used.
 
-    `importlib.util.LazyLoader` is not thread-safe before Python 3.12.3.
+    `importlib.util.LazyLoader` would import the module's parent packages at once.
     """
 
     def __init__(self, name: str) -> None:

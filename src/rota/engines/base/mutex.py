@@ -15,8 +15,8 @@ Ts = TypeVarTuple("Ts")
 class Mutex:
     """Runs one function at a time, and is released even if a signal handler raises.
 
-    `with lock:` has no timeout, and Ctrl-C can leave it locked on Python 3.13 and 3.14 (CPython issues 130279 and
-    148874). An `RLock` records its owner, so it can be acquired inside `try` and released unconditionally.
+    `with lock:` has no timeout, and Ctrl-C between `acquire` and `try` would leave a plain lock held. An `RLock`
+    records its owner, so it can be acquired inside `try` and released unconditionally.
     """
 
     def __init__(self) -> None:

@@ -213,7 +213,7 @@ class DatabaseFile:
         if self._can_checkpoint(wal_id):
             connection.close()
         else:
-            self._close_without_checkpoint(connection)
+            _close_without_checkpoint(connection)
         read_lock.close_unused()
 
     def _can_checkpoint(self, wal_id: FileId | None) -> bool:
@@ -234,7 +234,7 @@ class DatabaseFile:
         self._wal_ids.pop(connection, None)
         self._read_locks.pop(connection, None)  # Releasing it would release the parent's.
         if not was_in_use:
-            self._close_without_checkpoint(connection)
+            _close_without_checkpoint(connection)
             return
         # Closing this connection would roll back the parent process's transaction in SQLite's shared memory. An extra
         # reference keeps Python from ever closing the connection, even at interpreter shutdown.
@@ -245,13 +245,11 @@ class DatabaseFile:
             "it was forked during a transaction: fork outside transactions, or open the store after the fork"
         )
 
-    def _close_without_checkpoint(self, connection: sqlite3.Connection) -> None:
-        # Python 3.11 cannot set SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE. Instead, let a read-only connection close last:
-        # it can neither checkpoint nor delete the WAL.
-        with closing(connection), suppress(sqlite3.Error), closing(self.open("ro")) as guard:
-            with suppress(sqlite3.Error):
-                guard.execute("PRAGMA schema_version").fetchall()
-            connection.close()
+
+def _close_without_checkpoint(connection: sqlite3.Connection) -> None:
+    """Close a connection, but neither checkpoint nor delete the WAL, even if it is the last one."""
+    with closing(connection), suppress(sqlite3.Error):
+        connection.setconfig(sqlite3.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE)
 
 
 def file_id(path: str) -> FileId | None:
