@@ -26,7 +26,7 @@ def is_recompiled(new: Any, old: Any) -> bool:
 def has_same_state(new: Any, old: Any) -> bool:
     """Return whether two functions that share their innermost code would also do the same, decorators aside."""
     new_parts, old_parts = ([inspect.unwrap(function), _instance(function)] for function in (new, old))
-    return all(map(_Comparison().is_same, new_parts, old_parts))
+    return all(map(_Comparison().is_same, new_parts, old_parts, strict=True))
 
 
 def _instance(function: Any) -> Any:
