@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Any, NamedTuple, Protocol
 
 
 class Policy(NamedTuple):
@@ -37,10 +35,10 @@ class Ambient(Protocol):
         """Async version of `applies`."""
         ...
 
-    def submit(self, policy: Policy, write: Callable[[Any], T]) -> T:
+    def submit[T](self, policy: Policy, write: Callable[[Any], T]) -> T:
         """Call `write(tx)` in that transaction, or `write(None)` after its commit. Return the value or a proxy."""
         ...
 
-    async def asubmit(self, policy: Policy, write: Callable[[Any], T]) -> T:
+    async def asubmit[T](self, policy: Policy, write: Callable[[Any], T]) -> T:
         """Call `submit` in the thread that owns the framework's connection."""
         ...

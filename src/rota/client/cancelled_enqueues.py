@@ -10,11 +10,9 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from rota.model.rows import NewJob
-
-T = TypeVar("T")
 
 POLL_INTERVAL = 0.005
 
@@ -25,7 +23,7 @@ class RunningCall(Protocol):
     is_done: bool
 
 
-class WithdrawableCall(Generic[T]):
+class WithdrawableCall[T]:
     """An engine call that either starts or is withdrawn, whichever comes first."""
 
     def __init__(self, operation: Callable[..., T]) -> None:

@@ -116,7 +116,7 @@ def load(stored: str) -> Rate:
     return parse(stored, implied_burst=1)
 
 
-def as_written(option: str, stored: T) -> T | str:
+def as_written[T](option: str, stored: T) -> T | str:
     """Return the stored value of any queue option as a user would write it."""
     return str(load(stored)) if option in OPTIONS and isinstance(stored, str) else stored
 

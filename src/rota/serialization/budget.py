@@ -34,7 +34,7 @@ class Budget(NamedTuple):
         return too_large(f"the payload is over {self.size} bytes", self.limit)
 
 
-FindBudget = Callable[[], Budget]
+type FindBudget = Callable[[], Budget]
 UNLIMITED = Budget(sys.maxsize)
 
 

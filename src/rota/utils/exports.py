@@ -1,12 +1,9 @@
 """Makes public classes print under the module that users import them from."""
 
 from collections.abc import Callable
-from typing import TypeVar
-
-C = TypeVar("C", bound=type)
 
 
-def public(module: str = "rota") -> Callable[[C], C]:
+def public[C: type](module: str = "rota") -> Callable[[C], C]:
     """Return a class decorator. The module must export the class, or it could not be pickled."""
 
     def rename(cls: C) -> C:

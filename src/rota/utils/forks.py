@@ -16,16 +16,14 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Protocol
 
 FORK_TIMEOUT = 10.0
 # One stuck lock must not use up the time for all the others.
 MIN_LOCK_TIMEOUT = 0.1
 
 
-class ProcessLocal(Generic[T]):
+class ProcessLocal[T]:
     """A value that each process creates on first use.
 
     Inherited values stay referenced, because their finalizers could close the parent's connections.

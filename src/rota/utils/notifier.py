@@ -10,7 +10,7 @@ import threading
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 Address = str | int
 """What a call is waiting on: a queue, a channel or a job ID."""
@@ -36,9 +36,6 @@ class Waiter(Protocol):
     address: Address
 
     def wake(self) -> None: ...
-
-
-W = TypeVar("W", bound=Waiter)
 
 
 class ThreadEvent:
@@ -99,7 +96,7 @@ class Notifier:
                 other.wake()
 
     @contextmanager
-    def waiting(self, waiter: W) -> Iterator[W]:
+    def waiting[W: Waiter](self, waiter: W) -> Iterator[W]:
         """Register a waiter for a block."""
         self.add(waiter)
         try:

@@ -7,10 +7,6 @@ import os
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 _ADDRESS = re.compile(r"\s*([A-Za-z0-9_+.-]+:/|[a-z_]+\s*=|sqlite:|memory:)")
@@ -64,7 +60,7 @@ def _mask_options(text: str) -> str:
     return text if secret is None else f"{text[: secret.end()]}***"
 
 
-def hides_locals(function: Callable[P, T]) -> Callable[P, T]:
+def hides_locals[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Decorate a function that handles credentials, so that its exceptions go through `clear_locals`."""
 
     @functools.wraps(function)

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable
 from time import monotonic
-from typing import Any, NamedTuple, TypeVar, cast
-
-T = TypeVar("T")
+from typing import Any, NamedTuple, cast
 
 _SLOW_QUERY_SECONDS = 0.05
 _TTL_FACTOR = 20
@@ -24,7 +22,7 @@ class QueryCache:
     def __init__(self) -> None:
         self._entries: dict[Hashable, _Entry] = {}
 
-    async def get(self, key: Hashable, query: Callable[[], Awaitable[T]]) -> T:
+    async def get[T](self, key: Hashable, query: Callable[[], Awaitable[T]]) -> T:
         """Return a cached result, or run the query. Entries are not evicted, so keys must come from a fixed set."""
         entries, started_at = self._entries, monotonic()
         if (entry := entries.get(key)) and started_at < entry.expires_at:

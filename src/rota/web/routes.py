@@ -26,7 +26,7 @@ from rota.web.views import (
     workflows,
 )
 
-View = Callable[[Context], Awaitable[Page | Response]]
+type View = Callable[[Context], Awaitable[Page | Response]]
 
 GET_ROUTES: dict[str, View] = {
     "/": overview.overview,

@@ -259,7 +259,7 @@ class AsyncStoredTransport(AsyncTransport[T]):
         """Do nothing. The store owns all resources, so the transport stays usable until the store is closed."""
 
 
-def _as_job(lease: AsyncLease[T]) -> AsyncJob[T]:
+def _as_job[T](lease: AsyncLease[T]) -> AsyncJob[T]:
     if not isinstance(lease, AsyncStoredLease):
         raise TypeError(f"lease must be a lease that this transport's claim() returned, got {lease!r}")
     return lease.job

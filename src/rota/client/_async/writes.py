@@ -7,7 +7,6 @@ a payload has no effect.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from rota.client import claims
 from rota.client._async import cancellation, leases, runtime, workflows
@@ -16,8 +15,6 @@ from rota.client.bound_queue import BoundQueue
 from rota.client.transactions import Tx
 from rota.errors import OutcomeUnknown, advise_unique_key
 from rota.model.rows import NewBatch, NewJob, Settlement
-
-B = TypeVar("B")
 
 
 async def enqueue(context: BoundQueue, job: NewJob, tx: Tx) -> int:
@@ -33,7 +30,7 @@ async def enqueue_many(context: BoundQueue, jobs: Sequence[NewJob], tx: Tx) -> l
     return [result.id for result in await store_jobs(context, jobs, tx, is_bulk=True)]
 
 
-async def start_batch(kind: Callable[..., B], context: BoundQueue, jobs: list[NewJob], new: NewBatch, tx: Tx) -> B:
+async def start_batch[B](kind: Callable[..., B], context: BoundQueue, jobs: list[NewJob], new: NewBatch, tx: Tx) -> B:
     """`kind` is the class of the handle, since an async caller's write may be made by the blocking API."""
     batch = await store_batch(context, jobs, new, tx)
     return kind(context.session, batch.id, batch.queue, batch.name, context.ambient)

@@ -4,18 +4,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from rota.client._sync import runtime
 from rota.errors import RotaError, is_store_fault
 from rota.utils.clock import monotonic
 
-T = TypeVar("T")
-
 _MIN_INTERVAL, _MAX_INTERVAL = 0.05, 1.0
 
 
-def read_until(deadline: float, read: Callable[[], runtime.Pending[T]]) -> T:
+def read_until[T](deadline: float, read: Callable[[], runtime.Pending[T]]) -> T:
     """Repeat a read while the store is down or busy. After the monotonic `deadline`, raise the store's error."""
     interval = _MIN_INTERVAL
     while True:

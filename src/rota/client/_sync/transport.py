@@ -260,7 +260,7 @@ class StoredTransport(Transport[T]):
         """Do nothing. The store owns all resources, so the transport stays usable until the store is closed."""
 
 
-def _as_job(lease: Lease[T]) -> Job[T]:
+def _as_job[T](lease: Lease[T]) -> Job[T]:
     if not isinstance(lease, StoredLease):
         raise TypeError(f"lease must be a lease that this transport's claim() returned, got {lease!r}")
     return lease.job

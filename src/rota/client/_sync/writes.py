@@ -8,7 +8,6 @@ a payload has no effect.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from rota.client import claims
 from rota.client._sync import cancellation, leases, runtime, workflows
@@ -17,8 +16,6 @@ from rota.client.bound_queue import BoundQueue
 from rota.client.transactions import Tx
 from rota.errors import OutcomeUnknown, advise_unique_key
 from rota.model.rows import NewBatch, NewJob, Settlement
-
-B = TypeVar("B")
 
 
 def enqueue(context: BoundQueue, job: NewJob, tx: Tx) -> int:
@@ -34,7 +31,7 @@ def enqueue_many(context: BoundQueue, jobs: Sequence[NewJob], tx: Tx) -> list[in
     return [result.id for result in store_jobs(context, jobs, tx, is_bulk=True)]
 
 
-def start_batch(kind: Callable[..., B], context: BoundQueue, jobs: list[NewJob], new: NewBatch, tx: Tx) -> B:
+def start_batch[B](kind: Callable[..., B], context: BoundQueue, jobs: list[NewJob], new: NewBatch, tx: Tx) -> B:
     """`kind` is the class of the handle, since an async caller's write may be made by the blocking API."""
     batch = store_batch(context, jobs, new, tx)
     return kind(context.session, batch.id, batch.queue, batch.name, context.ambient)

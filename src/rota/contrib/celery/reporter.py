@@ -18,7 +18,7 @@ from rota.worker.maintenance.sweeper import sweep
 from rota.worker.observability.logs import log_start
 from rota.worker.service import Service
 
-TaskKey = tuple[str, str | None]
+type TaskKey = tuple[str, str | None]
 
 
 class ConsumerStatus(NamedTuple):

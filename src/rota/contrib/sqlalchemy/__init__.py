@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from sqlalchemy.engine import Engine
 from sqlalchemy.orm import Session, sessionmaker
@@ -21,18 +21,15 @@ if TYPE_CHECKING:
 
 __all__ = ["install"]
 
-S = TypeVar("S", bound=Session)
-A = TypeVar("A", bound="AsyncSession")
-
 
 @overload
 def install(app: App, engine: Engine) -> Resource[Session]: ...
 @overload
-def install(app: App, engine: sessionmaker[S]) -> Resource[S]: ...
+def install[S: Session](app: App, engine: sessionmaker[S]) -> Resource[S]: ...
 @overload
 def install(app: App, engine: AsyncEngine) -> Resource[AsyncSession]: ...
 @overload
-def install(app: App, engine: async_sessionmaker[A]) -> Resource[A]: ...
+def install[A: AsyncSession](app: App, engine: async_sessionmaker[A]) -> Resource[A]: ...
 def install(app: App, engine: Any) -> Resource[Any]:
     """Register middleware that provides a session to each job, step and outcome hook, and commits it on success.
 

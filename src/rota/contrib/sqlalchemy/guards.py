@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from sqlalchemy.orm import Session
 
@@ -14,8 +14,6 @@ from rota.contrib.sqlalchemy.activity import Snapshot, pending_changes
 from rota.tasks.participants import Participant, Step, current_step
 from rota.tasks.workflows.definitions import UsageError
 from rota.tasks.workflows.run import job_of_hook
-
-T = TypeVar("T")
 
 _ADVICE = "replace the middleware with rota.contrib.sqlalchemy.install(app, engine), or open a session there"
 
@@ -28,7 +26,7 @@ class SessionParticipant(Participant):
         self._value = session
         self._session = to_sync(session)
 
-    async def call_async(self, function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+    async def call_async[T](self, function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
         if not self.is_async:
             return function(*args, **kwargs)
         result: T = await self._value.run_sync(lambda _: function(*args, **kwargs))

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.options import Options
@@ -24,8 +24,6 @@ from rota.errors import EngineUnavailable, RotaError
 from rota.utils import forks
 from rota.utils.jitter import random
 from rota.utils.timeouts import needs_own_connection
-
-T = TypeVar("T")
 
 MIN_BACKOFF = 0.001
 MAX_BACKOFF = 0.1
@@ -69,7 +67,7 @@ class Activity:
         self._start_times: deque[float] = deque(maxlen=IDLE_OPERATIONS_PER_SECOND)
         self._idle_lock = threading.Lock()
 
-    def run(self, call: Callable[[], T]) -> T:
+    def run[T](self, call: Callable[[], T]) -> T:
         now = time.monotonic()
         self._start_times.append(now)
         is_quiet = now - self._start_times[0] > 1 and len(self.running) < IDLE_CONCURRENCY
@@ -80,7 +78,7 @@ class Activity:
         finally:
             self.running.discard(call)
 
-    def _run_serialized(self, call: Callable[[], T]) -> T:
+    def _run_serialized[T](self, call: Callable[[], T]) -> T:
         lock = self._idle_lock
         if not lock.acquire(timeout=IDLE_LOCK_TIMEOUT):
             # A slow operation holds the lock. Replace it, or every later operation would wait out the timeout too.
@@ -112,17 +110,17 @@ class PoolExecutor(ABC):
     def reset(self) -> None:
         """Replace the connection pool. Running statements are not affected."""
 
-    def run(self, steps: Steps[T], *, read_only: bool) -> T:
+    def run[T](self, steps: Steps[T], *, read_only: bool) -> T:
         """Run an operation in this thread."""
         self.check_open()
         forks.check()
         return self._activity.get().run(lambda: run_steps(steps, partial(self._execute_or_reset, read_only)))
 
-    async def run_async(self, steps: Steps[T], *, read_only: bool) -> T:
+    async def run_async[T](self, steps: Steps[T], *, read_only: bool) -> T:
         """Run an operation without blocking the event loop."""
         return await self.call_async(partial(self.run, steps, read_only=read_only))
 
-    async def call_async(self, function: Callable[[], T], undo: Callable[[T], object] | None = None) -> T:
+    async def call_async[T](self, function: Callable[[], T], undo: Callable[[T], object] | None = None) -> T:
         """Call a function in a thread. If the task is cancelled, `undo` receives the result."""
         queued_at, context = time.monotonic(), copy_context()
 

@@ -3,13 +3,9 @@
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar, TypeVarTuple
 
 from rota.errors import EngineBusy
 from rota.utils import forks
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 
 class Mutex:
@@ -28,7 +24,7 @@ class Mutex:
         """Whether any thread is running a function under the lock."""
         return self._is_running
 
-    def run(self, timeout: float, function: Callable[[*Ts], T], *args: *Ts) -> T:
+    def run[*Ts, T](self, timeout: float, function: Callable[[*Ts], T], *args: *Ts) -> T:
         """Call `function(*args)` while holding the lock.
 
         Raises:

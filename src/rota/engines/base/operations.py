@@ -16,21 +16,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
+from typing import Any, Concatenate, Protocol
 
 from rota.engines.base.statements import Steps
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class StatementRunner(Protocol):
     """Runs operations on a connection pool, in a transaction, or on the application's own connection."""
 
-    def run(self, steps: Steps[T], *, read_only: bool) -> T:
+    def run[T](self, steps: Steps[T], *, read_only: bool) -> T:
         """Run an operation. Only `read_only` statements may be repeated after a lost reply."""
 
-    async def run_async(self, steps: Steps[T], *, read_only: bool) -> T:
+    async def run_async[T](self, steps: Steps[T], *, read_only: bool) -> T:
         """Run an operation without blocking the event loop."""
 
 
@@ -61,17 +58,17 @@ class Operation:
 # To type checkers an operation is a plain method, so that they compare engines with `protocol.py`.
 
 
-def operation(function: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
+def operation[**P, T](function: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
     """Declare an operation that may write."""
     return Operation(function, read_only=False)  # type: ignore[return-value]
 
 
-def read_operation(function: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
+def read_operation[**P, T](function: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
     """Declare an operation that is safe to repeat."""
     return Operation(function, read_only=True)  # type: ignore[return-value]
 
 
-async def run_async(method: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def run_async[**P, T](method: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run an operation without blocking the event loop."""
     assert isinstance(method, BoundOperation)
     result: T = await method.executor.run_async(method.steps(*args, **kwargs), read_only=method.read_only)

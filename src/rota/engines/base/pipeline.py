@@ -8,19 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Sequence
 from itertools import islice
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from rota.engines.base.statements import Request, Statement, Steps, run_steps
 from rota.engines.protocol import Calls
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 PIPELINE = Statement("PIPELINE")
 """Takes a list of independent requests, and returns the reply or error of each. Uses one round trip per server."""
 
 
-def gather(operations: Sequence[Generator[Any, Any, T]]) -> Steps[list[T | Exception]]:
+def gather[T](operations: Sequence[Generator[Any, Any, T]]) -> Steps[list[T | Exception]]:
     """Combine the operations' requests into pipelines, and return the result or error of each.
 
     A worker with a hundred queues would need a hundred round trips to claim from each, or a thread and a connection for
@@ -53,23 +50,23 @@ def gather(operations: Sequence[Generator[Any, Any, T]]) -> Steps[list[T | Excep
         }
 
 
-def run_calls(operation: Calls[T]) -> T:
+def run_calls[T](operation: Calls[T]) -> T:
     """Run one operation by itself."""
     (result,) = raise_first(run_steps(gather([operation]), lambda _, calls: call_each(calls)))
     return result
 
 
-def run_in_turn(operations: Iterable[Calls[T]]) -> list[T | Exception]:
+def run_in_turn[T](operations: Iterable[Calls[T]]) -> list[T | Exception]:
     """Implement `Engine.pipeline` for an engine that has no round trips to save."""
     return [attempt(run_calls, operation) for operation in operations]
 
 
-def call_each(calls: Iterable[tuple[Callable[..., T], Sequence[Any]]]) -> list[T | Exception]:
+def call_each[T](calls: Iterable[tuple[Callable[..., T], Sequence[Any]]]) -> list[T | Exception]:
     """Call functions one after another, and return their results or errors."""
     return [attempt(function, *arguments) for function, arguments in calls]
 
 
-def attempt(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | Exception:
+def attempt[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | Exception:
     """Return a function's result or error."""
     try:
         return function(*args, **kwargs)
@@ -77,7 +74,7 @@ def attempt(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | 
         return error
 
 
-def raise_first(results: Iterable[T | Exception]) -> list[T]:
+def raise_first[T](results: Iterable[T | Exception]) -> list[T]:
     """Raise the first error among the results, or else return them."""
     values = []
     for result in results:

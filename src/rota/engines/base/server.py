@@ -6,7 +6,7 @@ import logging
 import weakref
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from rota.engines.base.executor import PoolExecutor
 from rota.engines.base.notifier import ServerNotifier
@@ -17,9 +17,6 @@ from rota.engines.protocol import Calls, Engine, Subscription
 from rota.utils import forks
 from rota.utils.clock import wall_clock
 from rota.utils.units import MICROSECONDS
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 logger = logging.getLogger("rota")
 
@@ -85,13 +82,13 @@ class ServerEngine(Engine):
         self.injected_now: Callable[[], int | None] = now or (lambda: None)
         """Returns the time to send with a statement. None makes the server use its own clock."""
 
-    async def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    async def call_async[**P, T](self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         return await self.executor.call_async(partial(operation, *args, **kwargs))
 
-    async def claim_async(self, claim: Callable[..., T], release: Callable[[T], object], *args: Any) -> T:
+    async def claim_async[T](self, claim: Callable[..., T], release: Callable[[T], object], *args: Any) -> T:
         return await self.executor.call_async(partial(claim, *args), undo=release)
 
-    def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
+    def pipeline[T](self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
         return run_steps(gather(operations), lambda _, calls: self._call_together(calls))
 
     def _call_together(self, calls: Sequence[tuple[Any, Sequence[Any]]]) -> list[Any]:

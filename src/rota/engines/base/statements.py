@@ -7,11 +7,9 @@ connection, in a transaction, and on the application's own connection, whatever 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from rota.errors import RotaError
-
-T = TypeVar("T")
 
 
 class Statement(NamedTuple):
@@ -25,10 +23,10 @@ class Statement(NamedTuple):
 
 
 Request = tuple[Statement, Sequence[Any]]
-Steps = Generator[Request, Any, T]
+type Steps[T] = Generator[Request, Any, T]
 
 
-def run_steps(steps: Steps[T], execute: Callable[[Statement, Sequence[Any]], Any]) -> T:
+def run_steps[T](steps: Steps[T], execute: Callable[[Statement, Sequence[Any]], Any]) -> T:
     """Run an operation. A `RotaError` from `execute` is raised inside the operation, which may handle it."""
     try:
         request = next(steps)
@@ -44,7 +42,7 @@ def run_steps(steps: Steps[T], execute: Callable[[Statement, Sequence[Any]], Any
         return result
 
 
-def rewrite(
+def rewrite[T](
     steps: Steps[T], transform: Callable[[Statement, Sequence[Any]], tuple[Statement, Sequence[Any]]]
 ) -> Steps[T]:
     """Pass each statement of an operation through `transform`."""

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from rota.utils import threads
 from rota.utils.forks import ProcessLocal
@@ -17,10 +17,8 @@ from rota.utils.forks import ProcessLocal
 if TYPE_CHECKING:
     import asyncio
 
-T = TypeVar("T")
 
-
-class Call(Generic[T]):
+class Call[T]:
     """A blocking call that runs at most once, and reports its outcome to the current event loop."""
 
     def __init__(self, function: Callable[[], T]) -> None:
@@ -63,11 +61,11 @@ class AsyncThreadPool:
     def __init__(self, size: int, name: str) -> None:
         self._pool = ProcessLocal(lambda: threads.ThreadPool(name, size))
 
-    async def run(self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
+    async def run[T](self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
         """Call a function in a thread. Once started, it continues even if the awaiting task is cancelled."""
         return await self.submit(partial(function, *args, **kwargs)).outcome
 
-    async def run_shielded(
+    async def run_shielded[T](
         self,
         function: Callable[[], T],
         undo: Callable[[T], object] | None = None,
@@ -100,7 +98,7 @@ class AsyncThreadPool:
             raise
         return call.outcome.result()
 
-    def submit(self, function: Callable[[], T]) -> Call[T]:
+    def submit[T](self, function: Callable[[], T]) -> Call[T]:
         call = Call(function)
         try:
             self._pool.get().submit(call.run)

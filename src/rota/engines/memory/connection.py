@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import count
-from typing import ParamSpec, TypeVar, TypeVarTuple
 
 from rota.engines.base.mutex import Mutex
 from rota.engines.memory.state import StoreState
@@ -16,10 +15,6 @@ from rota.utils import forks
 from rota.utils.clock import monotonic
 from rota.utils.event_loops import is_on_event_loop
 from rota.utils.notifier import ChannelQueue, Notifier
-
-P = ParamSpec("P")
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 MUTEX_TIMEOUT = 30.0
 # How long an operation waits for a job, key or schedule that an open transaction has locked.
@@ -74,7 +69,7 @@ class Connection:
     transaction: WriteSet | None = None
     """The innermost open savepoint, or else the transaction itself."""
 
-    def run(self, operation: Callable[[StoreState, *Ts], T], *args: *Ts) -> T:
+    def run[*Ts, T](self, operation: Callable[[StoreState, *Ts], T], *args: *Ts) -> T:
         """Call `operation(store, *args)` under the lock, retrying briefly while a transaction blocks it."""
         forks.check()
         deadline = None
@@ -88,7 +83,7 @@ class Connection:
                     raise
             time.sleep(RETRY_INTERVAL)
 
-    def stage(self, operation: Callable[[WriteSet, *Ts], T], *args: *Ts) -> T:
+    def stage[*Ts, T](self, operation: Callable[[WriteSet, *Ts], T], *args: *Ts) -> T:
         """Like `run`, for an operation that stages its changes. They take effect only if it returns."""
 
         def run_atomically(store: StoreState) -> T:
@@ -99,7 +94,7 @@ class Connection:
 
         return self.run(run_atomically)
 
-    def _call(self, operation: Callable[[StoreState, *Ts], T], args: tuple[*Ts]) -> T:
+    def _call[*Ts, T](self, operation: Callable[[StoreState, *Ts], T], args: tuple[*Ts]) -> T:
         state = self.database.state
         if self.engine_id not in self.database.open_engines:
             raise StoreClosed(f"{self.url} is closed: open the store again")
@@ -107,7 +102,7 @@ class Connection:
         return operation(state, *args)
 
 
-async def call_async(operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def call_async[**P, T](operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run an operation directly on the event loop. This is faster than a thread, and works in Pyodide."""
     import asyncio  # Imported on use, to keep startup fast for sync programs.
 

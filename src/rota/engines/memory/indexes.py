@@ -7,10 +7,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count
-from typing import Any, Generic, TypeVar
-
-T = TypeVar("T")
-K = TypeVar("K")
+from typing import Any
 
 PAGE_SIZE = 1024
 MIN_GARBAGE = 16
@@ -18,7 +15,7 @@ _REMOVED = object()
 _tiebreakers = count()
 
 
-class Heap(Generic[T, K]):
+class Heap[T, K]:
     """A min-heap of distinct items that supports removal and changing an item's key.
 
     Uses lazy deletion, as in the "Priority Queue Implementation Notes" of the `heapq` documentation. The root is always

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
-from rota.engines.memory.indexes import Heap, K
+from rota.engines.memory.indexes import Heap
 from rota.model import rules
 from rota.model.rates import Rate
 from rota.model.rows import Claim, JobOptions, JobRow, NewJob, Reason, State, When, convert
 
-SortKey = tuple[int, ...]
+type SortKey = tuple[int, ...]
 Resource = tuple[
     Literal["job", "ready time", "expiry", "refund", "checkpoints", "unique key", "schedule"], str, int | str
 ]
@@ -73,7 +73,7 @@ class Job:
         index.add(self)
         self.indexes.append(index)
 
-    def push_to(self, index: Heap[Any, K], key: K) -> None:
+    def push_to[K](self, index: Heap[Any, K], key: K) -> None:
         """Join a heap until the job is next reindexed."""
         index.push(self, key)
         self.indexes.append(index)

@@ -9,16 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any
 
 from rota.engines.memory.models import Job, Resource
 from rota.engines.memory.state import QueueState, StoreState
 from rota.errors import EngineBusy
 from rota.model import rules
 from rota.model.rows import Claim
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 
 @dataclass(slots=True)
@@ -43,11 +40,11 @@ class WriteSet:
     last_ids: dict[tuple[str, str], int] = field(default_factory=dict)
     """The last job that was staged in each ordered group, by queue and group. Unlike `versions`, these lock nothing."""
 
-    def defer(self, step: Callable[[*Ts], object], *args: *Ts) -> None:
+    def defer[*Ts](self, step: Callable[[*Ts], object], *args: *Ts) -> None:
         """Call `step(*args)` on commit. It must not fail."""
         self.steps.append((step, args))
 
-    def read(self, resource: Resource, committed: T) -> T:
+    def read[T](self, resource: Resource, committed: T) -> T:
         """Return a resource's staged value, or `committed` if there is none.
 
         Raises:

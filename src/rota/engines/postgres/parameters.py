@@ -22,7 +22,7 @@ MAX_CALL_BYTES = 1023 * 1024 * 1024
 WHOLE_QUEUE = ""
 """The group name under which a queue's own pause is stored."""
 
-InjectedClock = Callable[[], int | None]
+type InjectedClock = Callable[[], int | None]
 """Returns the `p_now` argument: the time of an injected clock, or `None` to use the server's."""
 
 to_json = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode

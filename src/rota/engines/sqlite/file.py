@@ -24,7 +24,7 @@ from rota.utils.commands import Command, StoreSelector
 logger = logging.getLogger("rota")
 
 Durability = Literal["full", "normal"]
-FileId = tuple[int, int]  # Device and inode.
+type FileId = tuple[int, int]  # Device and inode.
 
 MIN_SQLITE_VERSION = (3, 35, 0)  # For RETURNING.
 # Seconds between checks for a replaced file. Next to an fsync, the check is cheap enough to run every time.

@@ -10,13 +10,11 @@ and the others shorten it again at their next statement or row.
 
 import sys
 from collections.abc import Iterable, Iterator
-from typing import Self, TypeVar
+from typing import Self
 
 from rota.utils import forks
 from rota.utils.clock import monotonic
 from rota.utils.units import MICROSECONDS
-
-T = TypeVar("T")
 
 SLOW_WRITE_SECONDS = 0.05
 SHORT_INTERVAL_MICROSECONDS = 11  # Not a round number, so that it can be told from a value that the application sets.
@@ -41,7 +39,7 @@ class SlowWriteGuard:
             _application_interval = interval
             _set_interval(SHORT_INTERVAL_MICROSECONDS)
 
-    def check_each(self, rows: Iterable[T]) -> Iterator[T]:
+    def check_each[T](self, rows: Iterable[T]) -> Iterator[T]:
         """Yield the rows of a statement, which may become slow at any of them."""
         for row in rows:
             self.check()

@@ -9,7 +9,7 @@ from rota.model.checkpoints import STARTED
 from rota.model.rates import Rate
 from rota.model.rows import JobRow, QueueOptions
 
-Stage = Literal["ready", "delayed", "active", "expired"]  # See `rota_jobs` in the schema.
+type Stage = Literal["ready", "delayed", "active", "expired"]  # See `rota_jobs` in the schema.
 
 
 class StoredQueue(NamedTuple):

@@ -47,7 +47,7 @@ IS_DEAD = "queue_id = :queue_id AND cause IS NOT NULL"
 DEAD_BY_TIME = f"rota_finished_jobs INDEXED BY rota_dead_time WHERE {IS_DEAD}"
 DEAD_IN_GROUP = f"rota_finished_jobs INDEXED BY rota_dead_group WHERE {IS_DEAD} AND group_name = :group"
 
-Params = dict[str, Any]
+type Params = dict[str, Any]
 
 
 class _Scan(NamedTuple):

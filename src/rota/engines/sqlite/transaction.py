@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar, TypeVarTuple, cast
+from typing import Any, cast
 
 from rota.engines.base.threads import AsyncThreadPool
 from rota.engines.protocol import QueueEngine
@@ -23,9 +23,6 @@ from rota.errors import RotaError, TransactionAborted, TransactionError
 from rota.utils import forks
 from rota.utils.clock import monotonic
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
-
 # Other writers poll for the lock, so back-to-back transactions would starve them. Each transaction therefore delays
 # the next by this fraction of its duration.
 COOLDOWN_RATIO = 0.05
@@ -36,10 +33,10 @@ class BaseTransaction(ABC):
     """A `DatabaseRunner` whose operations join one transaction."""
 
     @abstractmethod
-    def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+    def write[*Ts, T](self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
         """Run an operation in a savepoint, so that a failure leaves the transaction unchanged."""
 
-    def read(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+    def read[*Ts, T](self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
         return self.write(operation, *args)
 
     def queue(self, queue: QueueEngine) -> SqliteQueue:
@@ -120,7 +117,7 @@ class SqliteTransaction(BaseTransaction):
         """Whether the application has tried to commit through `connection`."""
         return self._commit_guard.has_refused
 
-    def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+    def write[*Ts, T](self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
         def run() -> T:
             self._has_partial_operation = True
             self._cursor.execute("SAVEPOINT rota_operation")
@@ -153,7 +150,7 @@ class SqliteTransaction(BaseTransaction):
         if self._is_open and os.getpid() == self._pid:
             self._writer.mutex.run(self._lock_timeout, self._rollback)
 
-    def call_async(self, operation: Callable[..., T], *args: Any, **kwargs: Any) -> Awaitable[T]:
+    def call_async[T](self, operation: Callable[..., T], *args: Any, **kwargs: Any) -> Awaitable[T]:
         # Shielded, so that a cancelled task still learns whether its commit succeeded.
         return self._thread.run_shielded(partial(operation, *args, **kwargs))
 
@@ -162,12 +159,12 @@ class SqliteTransaction(BaseTransaction):
         # Waiting writers hold the mutex briefly, which must not fail a transaction with a tiny `busy_timeout`.
         return max(self._writer.file.busy_timeout, 5.0)
 
-    def _call(self, action: Callable[[], T]) -> T:
+    def _call[T](self, action: Callable[[], T]) -> T:
         if os.getpid() != self._pid:
             raise self._aborted("it belongs to the parent of this forked process")
         return self._writer.mutex.run(self._lock_timeout, self._call_locked, action)
 
-    def _call_locked(self, action: Callable[[], T]) -> T:
+    def _call_locked[T](self, action: Callable[[], T]) -> T:
         if self._is_aborted:
             raise self._aborted("an earlier operation failed")
         if not self._in_transaction():

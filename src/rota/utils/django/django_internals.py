@@ -10,7 +10,7 @@ from typing import Any
 
 from rota.utils.django import private_names
 
-CommitHook = tuple[set[str], Callable[[], object], bool]
+type CommitHook = tuple[set[str], Callable[[], object], bool]
 """The savepoints that were open when a callback was registered, the callback, and whether it is `robust`."""
 
 _read = partial(private_names.read, "Django")

@@ -12,7 +12,7 @@ from typing import Any
 
 from rota.utils.django.project import is_set_up
 
-Locale = tuple[tuple[str, Any], ...]
+type Locale = tuple[tuple[str, Any], ...]
 """The active values that differ from the project's defaults, each with the name of the Django module that has it."""
 
 _TRANSLATION, _TIMEZONE = "django.utils.translation", "django.utils.timezone"

@@ -139,4 +139,4 @@ class Finished:
     """The last log lines, which the worker stores with the outcome."""
 
 
-ChildMessage = Loaded | Ready | Refused | Log | JobCall | Stack | StopWorker | Closed | Finished
+type ChildMessage = Loaded | Ready | Refused | Log | JobCall | Stack | StopWorker | Closed | Finished

@@ -2,11 +2,9 @@
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, TypeVar
+from typing import Any
 
 from rota.engines.base.statements import Statement, Steps, run_steps
-
-T = TypeVar("T")
 
 
 class ConnectionAdapter:
@@ -48,12 +46,12 @@ class ConnectionAdapter:
         """Like `execute`, for an async connection."""
         raise NotImplementedError
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         """Run an operation."""
         with self.translate_errors():
             return run_steps(steps, self.execute)
 
-    async def run_async(self, steps: Steps[T]) -> T:
+    async def run_async[T](self, steps: Steps[T]) -> T:
         """Run an operation on an async connection."""
         reply = None
         while True:

@@ -6,7 +6,7 @@ Statements go through SQLAlchemy rather than the driver, because it begins its t
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from rota.engines.base.adapters import zope
@@ -17,7 +17,6 @@ from rota.errors import TransactionAborted, TransactionError
 if TYPE_CHECKING:
     import asyncio
 
-T = TypeVar("T")
 
 logger = logging.getLogger("rota")
 
@@ -100,7 +99,7 @@ class SQLAlchemyAdapter(ConnectionAdapter):
 class AsyncSQLAlchemyAdapter(SQLAlchemyAdapter):
     """Adapts an `AsyncConnection`, `AsyncSession` or `async_scoped_session`."""
 
-    async def call_async(self, function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+    async def call_async[T](self, function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
         """Call a function that uses this adapter's sync methods, through SQLAlchemy's greenlet bridge."""
         import asyncio  # Slow to import, and sync applications never need it.
 
@@ -112,7 +111,7 @@ class AsyncSQLAlchemyAdapter(SQLAlchemyAdapter):
             result: T = await self.connection.run_sync(call)
         return result
 
-    async def run_async(self, steps: Steps[T]) -> T:
+    async def run_async[T](self, steps: Steps[T]) -> T:
         return await self.call_async(self.run, steps)
 
 

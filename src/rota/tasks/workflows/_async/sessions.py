@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from rota.client._async import runtime
 from rota.client.transactions import Tx
@@ -13,10 +13,8 @@ from rota.tasks import participants
 from rota.tasks.participants import Participant, Step, current_step
 from rota.tasks.workflows.run import Run
 
-T = TypeVar("T")
 
-
-async def _call(participant: Participant, method: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+async def _call[T](participant: Participant, method: Callable[..., T], *args: Any, **kwargs: Any) -> T:
     if runtime.IS_ASYNC:
         return await participant.call_async(method, *args, **kwargs)  # type: ignore[return-value, unused-ignore]
     return method(*args, **kwargs)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from rota.client._sync import runtime
 from rota.client.transactions import Tx
@@ -14,10 +14,8 @@ from rota.tasks import participants
 from rota.tasks.participants import Participant, Step, current_step
 from rota.tasks.workflows.run import Run
 
-T = TypeVar("T")
 
-
-def _call(participant: Participant, method: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+def _call[T](participant: Participant, method: Callable[..., T], *args: Any, **kwargs: Any) -> T:
     if runtime.IS_ASYNC:
         return participant.call_async(method, *args, **kwargs)  # type: ignore[return-value, unused-ignore]
     return method(*args, **kwargs)
