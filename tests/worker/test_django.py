@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from types import ModuleType
 
-import django
 import pytest
 
 import rota
@@ -85,7 +84,6 @@ for concurrency in (3, 1):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(django.VERSION < (5, 1), reason="Django has no connection pool")
 def test_a_small_pool_is_reported_and_waiting_jobs_do_not_hold_it(tmp_path: Path, postgres_url: str) -> None:
     result = run_script(tmp_path, POOL_APP, postgres_url.partition("?")[0])
 

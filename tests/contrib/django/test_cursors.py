@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-import django
 import psycopg
 import pytest
 from asgiref.sync import sync_to_async
@@ -31,9 +30,10 @@ from .project import Note, Project, database_settings
 
 ROWS = ["a", "b", "c"]
 PLACES = ["task", "step", "parallel", "microbatch", "sync_to_async", "sync decorator"]
-SETUPS: dict[str, dict[str, Any]] = {"persistent": {"CONN_MAX_AGE": None}}
-if django.VERSION >= (5, 1):
-    SETUPS["pool"] = {"OPTIONS": {"pool": {"min_size": 1, "timeout": WAIT_TIMEOUT}}}
+SETUPS: dict[str, dict[str, Any]] = {
+    "persistent": {"CONN_MAX_AGE": None},
+    "pool": {"OPTIONS": {"pool": {"min_size": 1, "timeout": WAIT_TIMEOUT}}},
+}
 
 PERSISTENT = pytest.mark.parametrize("site", ["persistent"], indirect=True)
 

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import django
 import pytest
 
 from support.scripts import run_python
@@ -65,7 +64,7 @@ def test_a_job_pauses_once_a_second_wherever_it_runs(evaluate: Evaluate, seed: i
     assert traces == [list(expected_trace(actions))] * 5
 
 
-@pytest.mark.parametrize("mode", ["default", "IMMEDIATE"] if django.VERSION >= (5, 1) else ["default"])
+@pytest.mark.parametrize("mode", ["default", "IMMEDIATE"])
 def test_a_job_waits_for_the_lock_while_an_import_commits(evaluate: Evaluate, mode: str) -> None:
     outcomes = {
         "holder finishes": ["committed", 5],

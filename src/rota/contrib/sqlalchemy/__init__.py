@@ -36,7 +36,7 @@ def install(app: App, engine: Any) -> Resource[Any]:
     If the store is in the same database, a task's writes commit with its ack and a step's with its checkpoint, so they
     happen exactly once. Otherwise they commit just before, and a crash in between repeats them.
 
-    Call this at import time, like `App.around`. It needs SQLAlchemy 2.0.22 or newer.
+    Call this at import time, like `App.around`. It needs SQLAlchemy 2.0.41 or newer.
 
     Args:
         app: The app whose jobs need sessions.
