@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Self
 
 from model.queries import Model
@@ -454,6 +454,38 @@ class RollbackKeepsRequests(Model):
         if "original" in vars(self):
             Model.request_cancel(self.original, job_id, force, is_child)
         return super().request_cancel(job_id, force, is_child)
+
+
+class RepairLeavesAJobDelayed(Model):
+    """F17"""
+
+    def repair(self, read: JobRow, values: Mapping[str, str | None]) -> RedriveRow | None:
+        row = super().repair(read, values)
+        if row and read.state == "pending":
+            self.table[read.id].run_at = read.run_at
+        return row
+
+
+class RepairIgnoresAClaim(Model):
+    """F17"""
+
+    def is_unchanged(self, read: JobRow) -> bool:
+        job = self.table.get(read.id)
+        return super().is_unchanged(read) or (job is not None and job.state == "processing" and bool(job.checkpoints))
+
+
+class MismatchPreventsAReplacement(Model):
+    """F11"""
+
+    def has_state(self, job: Job) -> bool:
+        return bool(job.checkpoints or job.output)
+
+
+class OutputAllowsAReplacement(Model):
+    """F11"""
+
+    def has_state(self, job: Job) -> bool:
+        return bool(job.checkpoints)
 
 
 FAULTS = [fault for fault in Model.__subclasses__() if fault.__module__ == __name__]

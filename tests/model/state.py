@@ -61,6 +61,8 @@ class Job:
     """The model has no callbacks, so a batch is only a label."""
     checkpoints: frozenset[str] = frozenset()
     """Only their names."""
+    output: frozenset[str] = frozenset()
+    """The names of the rows that are stored like checkpoints, but do not make the job a workflow."""
     holds_group: bool = False
     """L5: a worker has started this workflow since it last joined its group."""
     waits_for: str | None = None
