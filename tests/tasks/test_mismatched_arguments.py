@@ -76,3 +76,15 @@ def test_a_mistyped_job_lets_go_of_its_key_and_its_schedule(app, jobs, sync, ran
 
     run_for(18)
     assert (set(ran), len(dead)) == ({1, 2}, 2)
+
+
+def test_a_replacement_does_not_inherit_the_wait(app, jobs, sync):
+    """No worker has tried the new arguments, which may be those of a newer release."""
+    queue, payload = jobs.store.queue(), sync.item(1).payload
+    job_id = queue.enqueue(mistyped(sync), name="sync", unique_key="k")
+    assert state_after(app, jobs, job_id, 0) == "pending"
+
+    queue.enqueue(payload | {"region": "eu"}, name="sync", unique_key="k", on_conflict="replace", delay=7 * DAY)
+
+    reason = queue.explain(job_id).reason
+    assert ("fit" in reason, state_after(app, jobs, job_id, 7 * DAY)) == (False, "pending")
