@@ -88,3 +88,15 @@ def test_a_replacement_does_not_inherit_the_wait(app, jobs, sync):
 
     reason = queue.explain(job_id).reason
     assert ("fit" in reason, state_after(app, jobs, job_id, 7 * DAY)) == (False, "pending")
+
+
+def test_a_job_that_expired_while_it_waited_gets_another_day_from_a_redrive(app, jobs, sync):
+    queue = jobs.store.queue()
+    job_id = queue.enqueue(mistyped(sync), name="sync", expires=HOUR)
+    assert state_after(app, jobs, job_id, 0) == "pending"
+    jobs.clock.advance(2 * DAY)
+    assert queue.sweep_expired() == 1
+
+    queue.redrive([job_id])
+
+    assert state_after(app, jobs, job_id, 0) == "pending"
