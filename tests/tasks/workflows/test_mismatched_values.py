@@ -378,3 +378,11 @@ def test_a_gather_with_the_same_fields_and_other_items_dies(rollout, items):
 
     assert (rollout.run(make_line(count=1), *items), rollout.effects) == ("dead", [1, 2])
     assert "different items" in rollout.job.last_error
+
+
+def test_a_gather_with_the_same_model_dies_if_other_items_set_other_fields(rollout):
+    """No release has changed the model, so there is none to wait for."""
+    line = pydantic.create_model("Line", sku=(int, ...), gift=(bool, False))
+    start_gather(rollout, line, ONE, TWO)
+
+    assert rollout.run(line, ONE, TWO | {"gift": True}) == "dead"
