@@ -386,3 +386,12 @@ def test_a_gather_with_the_same_model_dies_if_other_items_set_other_fields(rollo
     start_gather(rollout, line, ONE, TWO)
 
     assert rollout.run(line, ONE, TWO | {"gift": True}) == "dead"
+
+
+def test_a_gather_ignores_a_new_field_of_a_renamed_class(rollout):
+    """Each change is harmless on its own, since a payload does not name its class."""
+    start_gather(rollout, make_line(count=1), ONE, TWO)
+    renamed = make_line(count=1, gift=0)
+    renamed.__name__ = renamed.__qualname__ = "OrderLine"
+
+    assert rollout.run(renamed, ONE, TWO) == "done"
