@@ -160,6 +160,32 @@ def test_an_operators_value_that_does_not_fit_fails_the_job_and_can_be_corrected
     assert (rollout.run(int), rollout.job.result, rollout.effects) == ("done", 7, ["charge"])
 
 
+def test_a_step_that_an_operator_has_supplied_keeps_its_place_in_the_timeline(rollout):
+    """Otherwise, running the job again from a later step charges again."""
+
+    def define(app, receipt):
+        def perform(effect) -> receipt:
+            rollout.clock.advance(1)
+            rollout.effects.append(effect)
+            return 1 if receipt is int else effect
+
+        def order():
+            receipts = [current_job().step(name, perform, name) for name in ("charge", "label")]
+            current_job().receive(GO, timeout=YEAR)
+            return receipts
+
+        return order
+
+    rollout.start(define, str)
+    rollout.queue.signal(rollout.id, "go", True)
+    for repair in {"step": "charge", "value": 7}, {"from_step": "label"}:
+        rollout.run(int)
+        assert rollout.queue.redrive([rollout.id], **repair).ids == [rollout.id]
+
+    assert rollout.run(int) == "done"
+    assert (rollout.effects, rollout.job.result) == (["charge", "label", "label"], [7, 1])
+
+
 def test_a_workflow_that_fits_again_cannot_be_repaired(rollout):
     start_saga(rollout, "step")
     rollout.queue.run_now(rollout.id)

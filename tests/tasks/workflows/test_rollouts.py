@@ -136,7 +136,7 @@ class Rollout:
             actions += [self.update, self.move, self.move, self.replace]
         if kind == "step":
             actions += [self.record_step] * 2
-        if kind in ("step", "loop", "gather") and not job.is_cancelled and 6 not in job.values.values():
+        if kind in ("step", "loop", "gather") and not job.is_cancelled:
             actions += [self.rewind] * 2
         if kind == "signal" and self.cli:
             actions += [self.replace_signal] * 3
