@@ -21,6 +21,20 @@ def put_off(queue, *output, **options):
     return job_id
 
 
+def test_a_checkpoint_that_a_repair_replaces_keeps_its_time(queue, clock):
+    """Contract: F17."""
+    job_id, handle = queue.enqueue("flow"), queue.context.engine
+    for name in STARTED, "step:a":
+        handle.signal(job_id, name, "old")
+    (old,) = handle.checkpoints([job_id], "step:")
+    clock.advance(1)
+
+    handle.repair(handle.get(job_id), {"step:a": "new", "step:b": "new"})
+
+    stored = {row.name: (row.value, row.at - old.at) for row in handle.checkpoints([job_id], "step:")}
+    assert stored == {"step:a": ("new", 0), "step:b": ("new", 1_000_000)}
+
+
 @pytest.mark.parametrize("kind", ["plain", "limited", "ordered", "transport"])
 def test_repairing_a_pending_job_is_like_running_it_now(sync_store, clock, kind):
     """Whether it is delayed, parked, paused, expired or behind another job. Contract: F17, Q9, L5, L7, T4."""
