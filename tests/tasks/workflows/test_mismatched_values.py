@@ -406,12 +406,13 @@ def test_a_gather_with_the_same_fields_and_other_items_dies(rollout, items):
     assert "different items" in rollout.job.last_error
 
 
-def test_a_gather_with_the_same_model_dies_if_other_items_set_other_fields(rollout):
-    """No release has changed the model, so there is none to wait for."""
+@pytest.mark.parametrize(("gift", "state"), [(False, "done"), (True, "pending")])
+def test_a_field_that_only_another_release_sets_counts_as_new_in_a_gather(rollout, gift, state):
+    """A model stores only the fields that are set."""
     line = pydantic.create_model("Line", sku=(int, ...), gift=(bool, False))
     start_gather(rollout, line, ONE, TWO)
 
-    assert rollout.run(line, ONE, TWO | {"gift": True}) == "dead"
+    assert rollout.run(line, ONE, TWO | {"gift": gift}) == state
 
 
 def test_a_gather_ignores_a_new_field_of_a_renamed_class(rollout):
