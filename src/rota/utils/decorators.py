@@ -22,32 +22,32 @@ def has_sync_context_manager(function: Any) -> bool:
 
 
 def check_not_exiting_early(function: Any) -> None:
-    """Refuse an async function under a sync context manager, which would exit as soon as the coroutine is created."""
+    """Refuse a context manager around an object with an async `__call__`.
+
+    Python keeps the manager open around an async function. It takes such an object for a plain function, and so would
+    exit as soon as the coroutine is created.
+    """
 
     def exits_early(wrapper: Any) -> bool:
-        if _manager_of(wrapper) is None:
-            return False
-        wrapped = wrapper.__wrapped__
-        return inspect.iscoroutinefunction(wrapped) or inspect.iscoroutinefunction(type(wrapped).__call__)
+        return _manager_of(wrapper) is not None and inspect.iscoroutinefunction(type(wrapper.__wrapped__).__call__)
 
     if exits_early(inspect.unwrap(function, stop=exits_early)):
         raise TypeError(describe_early_exit(function))
 
 
 def describe_early_exit(function: Any) -> str:
-    """Return the error message for an async function under a sync context manager."""
+    """Return the error message for a context manager that exits before an async function's body starts."""
     return (
-        f"{getattr(function, '__qualname__', function)} is async, so a sync context manager that decorates it, such as "
-        "@transaction.atomic, would exit before its body starts: open the block in a sync function, or with a `with` "
-        "statement in the body"
+        f"{getattr(function, '__qualname__', function)} is async, but a sync context manager decorates a plain wrapper "
+        "around it, and so would exit before its body starts: put that decorator directly on the async function, or use "
+        "a `with` statement in the body"
     )
 
 
 def _manager_of(wrapper: Any) -> ContextDecorator | None:
-    """Return the context manager that a wrapper enters, if it is one that guards the call."""
+    """Return the context manager that a plain function's wrapper enters, if `ContextDecorator` has put it there."""
     if getattr(wrapper, "__code__", None) is not _WRAPPER_CODE or not inspect.isfunction(wrapper):
         return None
     manager: ContextDecorator = inspect.getclosurevars(wrapper).nonlocals["self"]
-    # A span that ends early is only too short. Older versions of OpenTelemetry make theirs with `@contextmanager`.
-    origin = getattr(manager, "func", manager)
-    return None if str(getattr(origin, "__module__", "")).startswith("opentelemetry.") else manager
+    # A class with its own `__call__`, such as OpenTelemetry's, has chosen this wrapper, so it runs as written.
+    return manager if type(manager).__call__ is ContextDecorator.__call__ else None
