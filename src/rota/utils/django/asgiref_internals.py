@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections.abc import MutableMapping
 from concurrent.futures import Executor, ThreadPoolExecutor
@@ -64,11 +63,6 @@ def is_context_thread() -> bool:
         return False
     # An executor lists a thread only after starting it, so go by the name.
     return threading.current_thread().name.startswith(f"{_read(executor, '_thread_name_prefix')}_")
-
-
-def waiting_executor_module() -> str | None:
-    """Return the name of the module whose frames run a `waiting_executor`'s calls, or None without asgiref."""
-    return _read(_sync(), "CurrentThreadExecutor").__module__ if "asgiref.sync" in sys.modules else None
 
 
 def _sync() -> Any:
