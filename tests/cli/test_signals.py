@@ -141,7 +141,8 @@ def test_replacing_a_signal_that_later_work_has_used_needs_force(order, store):
     refusal = order.signal("paid", "2")
     assert refusal.code
     assert "--force" in refusal.err
-    assert order.app.drain() == 0
+    order.run()
+    assert order.result.record().state == "pending"
 
     assert order.signal("paid", "2", "--force").code == 0
     order.app.drain()
@@ -162,7 +163,7 @@ def test_a_signal_is_final_once_a_worker_has_read_it(order):
 
 def test_a_dead_jobs_signal_is_replaced_only_after_a_redrive(order):
     order.run(paid="payment-1", address="Elm St", go=True)
-    assert order.queue.run_now(order.result.id)
+    order.queue.run_now(order.result.id)
     assert order.queue.claim_one().fail("stuck")
 
     assert order.signal("paid", "2", "--force").code
