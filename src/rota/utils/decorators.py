@@ -39,8 +39,8 @@ def describe_early_exit(function: Any) -> str:
     """Return the error message for a context manager that exits before an async function's body starts."""
     return (
         f"{getattr(function, '__qualname__', function)} is async, but a sync context manager decorates a plain wrapper "
-        "around it, and so would exit before its body starts: put that decorator directly on the async function, or use "
-        "a `with` statement in the body"
+        "around it, and so would exit before its body starts: put that decorator directly on the async function, or "
+        "use a `with` statement in the body"
     )
 
 
