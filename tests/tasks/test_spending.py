@@ -181,6 +181,22 @@ def test_a_call_in_a_thread_that_an_event_loop_has_borrowed_is_not_refused() -> 
         assert (result.record().state, result.record().releases, days_of_debt(store)) == ("done", 0, 2)
 
 
+def test_a_job_is_refused_although_its_drain_runs_in_a_borrowed_thread() -> None:
+    """That is how Django runs an async test that calls `sync_to_async(app.drain)`."""
+    with rota.open("memory://", clock=ManualClock()) as store:
+        app = llm_app(store, RATE)
+
+        @app.task
+        def ask() -> None:
+            overdraw(DAY)
+            rota.current_job().spend("tokens", 1)
+
+        result = ask.enqueue()
+        async_to_sync(sync_to_async(app.drain))()
+
+        assert (result.record().state, result.record().releases) == ("pending", 1)
+
+
 def test_a_job_is_refused_only_once() -> None:
     with rota.open("memory://", clock=(clock := ManualClock())) as store:
         app = llm_app(store, RATE)

@@ -118,9 +118,7 @@ async def _manage_connections_async() -> AsyncIterator[None]:
     """Give the job its own database thread, as Django does for async views."""
     _track_connections()
     asgiref = sys.modules["asgiref.sync"]
-    # Under `sync_to_async(app.drain)`, asgiref would submit ORM calls to the thread that runs this event loop.
-    if (executor := asgiref_internals.waiting_executor()) and asgiref_internals.is_own_thread(executor):
-        asgiref_internals.forget_waiting_executor()
+    asgiref_internals.claim_thread()
     executor = None
     try:
         async with asgiref.ThreadSensitiveContext() as context:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import MutableMapping
 from concurrent.futures import Executor, ThreadPoolExecutor
@@ -26,9 +27,19 @@ def waiting_executor() -> Executor | None:
     return executor
 
 
-def forget_waiting_executor() -> None:
-    """Stop sending the current context's `sync_to_async` calls to the thread that waits in `async_to_sync`."""
-    _executors().current = None
+def is_thread_borrowed() -> bool:
+    """Return whether the caller is a `sync_to_async` call, in the thread that waits for it in `async_to_sync`."""
+    executor = waiting_executor() if "asgiref.sync" in sys.modules else None
+    return executor is not None and is_own_thread(executor)
+
+
+def claim_thread() -> None:
+    """Make a borrowed thread the current context's own, as for a job under `sync_to_async(app.drain)`.
+
+    Otherwise, asgiref would submit the job's `sync_to_async` calls to the thread that is busy running the job.
+    """
+    if is_thread_borrowed():
+        _executors().current = None
 
 
 def is_own_thread(executor: Executor) -> bool:
