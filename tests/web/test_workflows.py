@@ -111,3 +111,55 @@ def test_a_sleep_offers_to_send_its_signal(client: Client, store: rota.Store) ->
     app.drain()
 
     assert "Ended by the signal paid" in client.text(path)
+
+
+def run_quote(store: rota.Store, kind: type, *, signal: type = bool) -> None:
+    """Run a release in which the step "quote" has prices of this type."""
+    app = rota.App(store)
+
+    def quote() -> dict[str, kind]:
+        return {"ada@example.com": "free"}
+
+    @app.task(name="order", max_attempts=1)
+    def order() -> None:
+        rota.current_job().step("quote", quote)
+        rota.current_job().receive(rota.Signal("accepted", signal), timeout=86_400)
+
+    app.drain(raises=False)
+
+
+@pytest.fixture
+def order(store: rota.Store) -> int:
+    """The ID of a workflow that has stored its quote, and been sent its signal."""
+    job_id = store.queue().enqueue({}, name="order")
+    run_quote(store, str)
+    store.queue().signal(job_id, "accepted", True)
+    return job_id
+
+
+def test_the_page_names_a_value_that_does_not_fit(make_client: Callable[..., Client], store: rota.Store, order) -> None:
+    run_quote(store, int)
+
+    page, redacted = make_client().text(f"/jobs/{order}"), make_client(redact=lambda job: None).text(f"/jobs/{order}")
+
+    for text in "cannot read this job's stored step 'quote'", "Mark as done", "Run again from here", "Run now":
+        assert (text in page, text in redacted) == (True, True), text
+    assert ("ada@example.com" in page, "ada@example.com" in redacted) == (True, False)
+
+
+def test_a_value_that_has_killed_its_job_can_be_marked_again(client: Client, store: rota.Store, order: int) -> None:
+    for value, state in ('"cheap"', "dead"), ("{}", None):
+        run_quote(store, int)
+        assert "Mark as done" in client.text(f"/jobs/{order}")
+        client.perform("repair", queue="default", id=order, step="quote", value=value)
+        run_quote(store, int)
+        assert getattr(store.get_job(order), "state", None) == state
+
+
+def test_only_a_signal_that_does_not_fit_can_be_replaced(client: Client, store: rota.Store, order: int) -> None:
+    assert "Replace value" not in client.text(f"/jobs/{order}")
+    run_quote(store, str, signal=list[str])
+
+    page = client.text(f"/jobs/{order}")
+
+    assert ("Replace value" in page, "Mark as done" in page) == (True, False)

@@ -9,6 +9,7 @@ import pytest
 import rota
 from rota import current_job
 from rota.testing import ManualClock
+from support.faults import Faults
 
 GO = rota.Signal("go", bool)
 YEAR = 365 * 86_400
@@ -158,6 +159,72 @@ def test_an_operators_value_that_does_not_fit_fails_the_job_and_can_be_corrected
 
     rollout.queue.redrive([rollout.id], step="charge", value=7)
     assert (rollout.run(int), rollout.job.result, rollout.effects) == ("done", 7, ["charge"])
+
+
+def test_an_operators_value_that_the_job_has_read_cannot_be_replaced(rollout):
+    """Not even if the job's error sounds like a mismatch."""
+
+    def define(app, receipt):
+        def charge() -> receipt:
+            return "ch_1"
+
+        def order():
+            current_job().step("charge", charge)
+            current_job().receive(GO, timeout=YEAR)
+            raise rota.Fail("the stored value of step 'charge' does not match its annotation")
+
+        return order
+
+    rollout.start(define, str)
+    rollout.queue.signal(rollout.id, "go", True)
+    for value in "seven", 7:
+        rollout.run(int, times=3)
+        assert rollout.queue.redrive([rollout.id], step="charge", value=value).ids == [rollout.id]
+    assert rollout.run(int) == "dead"
+
+    with pytest.raises(ValueError, match="already done"):
+        rollout.queue.redrive([rollout.id], step="charge", value=8)
+
+
+def test_a_worker_that_crashes_before_its_release_leaves_no_wait_behind(rollout):
+    faults = Faults(rollout.store)
+
+    def define(app, receipt):
+        def charge() -> receipt:
+            return "ch_1"
+
+        def order():
+            current_job().step("charge", charge)
+            current_job().receive(GO, timeout=YEAR)
+            raise rota.Snooze(YEAR)
+
+        return order
+
+    rollout.start(define, str)
+    rollout.queue.signal(rollout.id, "go", True)
+    rollout.run(int)
+    faults.fail_times("settle", 1, KeyboardInterrupt())
+    with pytest.raises(KeyboardInterrupt):
+        rollout.run(int)
+    assert rollout.job.state == "processing"
+
+    assert rollout.run(str) == "pending"
+
+    assert "fit" not in rollout.queue.explain(rollout.id).reason
+    assert rollout.queue.redrive([rollout.id], from_step="charge").ids == []
+
+
+def test_explain_still_names_the_value_once_the_job_is_due(rollout):
+    start_saga(rollout, "step")
+    rollout.queue.signal(rollout.id, "go", True)
+    rollout.run(int)
+    rollout.clock.advance(600)
+
+    explanation = rollout.queue.explain(rollout.id)
+
+    assert explanation.claimable
+    assert "step 'charge' did not fit" in explanation.advice
+    assert f"redrive([{rollout.id}], step='charge', value=value)" in explanation.advice
 
 
 def test_a_step_that_an_operator_has_supplied_keeps_its_place_in_the_timeline(rollout):
