@@ -242,7 +242,16 @@ def test_finish_waits_for_claimed_jobs_until_stop_is_called(store: rota.Store, r
     assert [(job.state, job.attempts) for job in queue.jobs()] == [("pending", 0)] * 2
 
 
+@pytest.fixture
+def survive_sigterm() -> Iterator[None]:
+    """Without a handler, `arun` would end the test process some time after it has returned."""
+    earlier = signal.signal(signal.SIGTERM, lambda number, frame: None)
+    yield
+    signal.signal(signal.SIGTERM, earlier)
+
+
 @MEMORY
+@pytest.mark.usefixtures("survive_sigterm")
 def test_signal_stops_arun_and_the_previous_handler_is_restored(store: rota.Store) -> None:
     worker, earlier = HandlerApp(store), signal.getsignal(signal.SIGTERM)
 
@@ -320,6 +329,7 @@ def test_signal_is_forwarded_to_the_embedding_server(store: rota.Store) -> None:
 
 
 @MEMORY
+@pytest.mark.usefixtures("survive_sigterm")
 def test_duplicated_signal_does_not_end_the_grace_period(store: rota.Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(signals, "DUPLICATE_WINDOW", 1)
     worker, done = HandlerApp(store), list[Any]()
@@ -337,6 +347,7 @@ def test_duplicated_signal_does_not_end_the_grace_period(store: rota.Store, monk
 
 
 @MEMORY
+@pytest.mark.usefixtures("survive_sigterm")
 def test_signal_stops_all_workers_in_the_process(store: rota.Store) -> None:
     workers = [HandlerApp(store), HandlerApp(store)]
     for number, worker in enumerate(workers):
@@ -597,6 +608,7 @@ def test_drain_does_not_wait_for_a_stop_signal(store: rota.Store, monkeypatch: p
 
 @MEMORY
 @pytest.mark.parametrize("place", ["task", "step"])
+@pytest.mark.usefixtures("survive_sigterm")
 def test_stop_signal_may_arrive_after_the_subprocess_has_died(
     store: rota.Store, monkeypatch: pytest.MonkeyPatch, style: str, place: str
 ) -> None:
