@@ -53,14 +53,21 @@ def documented_api(root: Path, release: Path) -> griffe.Module:
 
 
 def python_breakages(release: Path, root: Path) -> list[str]:
-    breakages = griffe.find_breaking_changes(documented_api(release, release), documented_api(root, release))
-    return sorted(f"{each.obj.path}: {each.kind.value} {each.old_value}" for each in breakages if is_break(each))
+    old = documented_api(release, release)
+    documented = {alias.name.rpartition(".")[2] for alias in old.members.values()}
+    breakages = griffe.find_breaking_changes(old, documented_api(root, release))
+    return sorted(
+        f"{each.obj.path}: {each.kind.value} {each.old_value}" for each in breakages if is_break(each, documented)
+    )
 
 
-def is_break(breakage: griffe.Breakage) -> bool:
+def is_break(breakage: griffe.Breakage, documented: set[str]) -> bool:
     if breakage.kind is griffe.BreakageKind.CLASS_REMOVED_BASE:  # griffe looks at the direct bases only.
         ancestors = {str(base) for each in (breakage.obj, *breakage.obj.mro()) for base in each.bases}
-        return not ancestors.issuperset(map(str, breakage.old_value))
+        lost = [base for base in breakage.old_value if str(base) not in ancestors]
+        return any(base.canonical_name in documented or not base.canonical_path.startswith("rota.") for base in lost)
+    if breakage.obj.name == "__new__" and breakage.kind is griffe.BreakageKind.OBJECT_REMOVED:
+        return False  # Every class inherits one.
     if breakage.obj.name in ("__exit__", "__aexit__"):  # Only Python calls these, with three positional arguments.
         return breakage.kind is griffe.BreakageKind.OBJECT_REMOVED
     return breakage.kind not in IGNORED and breakage.obj.name != "__getattr__"  # Rota's only reword an error.
@@ -100,6 +107,7 @@ def test_commands_and_options_remain(last_release: Path) -> None:
         ("client/connect.py", "    rng: Random | None = None,\n", ""),
         ("client/_sync/queue.py", "def run_now(", "def start_now("),
         ("errors.py", "self.job_locked =", "self.locked ="),
+        ("tasks/workflows/definitions.py", "class StepFailed(Fail)", "class StepFailed(Exception)"),
     ],
 )
 def test_a_removal_is_noticed(last_release: Path, tmp_path: Path, file: str, old: str, new: str) -> None:
