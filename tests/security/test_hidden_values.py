@@ -122,8 +122,9 @@ def test_stored_errors_quote_no_values(tmp_path: Path) -> None:
     app.store.queue("default", codec=rota.JsonCodec()).enqueue("not hex", name="charge")
     for task in (enqueues_wrong_type, enqueues_changing_value, enqueues_raw):
         task.enqueue()
-    clock.advance(365 * 86_400)  # A payload that does not fit first waits for a deployment.
-    app.drain(raises=False)
+    for _ in range(2):  # A payload that does not fit first waits for a deployment.
+        app.drain(raises=False)
+        clock.advance(2 * 86_400)
 
     errors = [job.last_error or "" for job in queue.dead_letters()]
     app.close()

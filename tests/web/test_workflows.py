@@ -120,7 +120,7 @@ def run_quote(store: rota.Store, kind: type, *, signal: type = bool) -> None:
     def quote() -> dict[str, kind]:
         return {"ada@example.com": "free"}
 
-    @app.task(name="order", max_attempts=1)
+    @app.task(name="order")
     def order() -> None:
         rota.current_job().step("quote", quote)
         rota.current_job().receive(rota.Signal("accepted", signal), timeout=86_400)
@@ -131,7 +131,7 @@ def run_quote(store: rota.Store, kind: type, *, signal: type = bool) -> None:
 @pytest.fixture
 def order(store: rota.Store) -> int:
     """The ID of a workflow that has stored its quote, and been sent its signal."""
-    job_id = store.queue().enqueue({}, name="order")
+    job_id = store.queue().enqueue({}, name="order", max_attempts=1)
     run_quote(store, str)
     store.queue().signal(job_id, "accepted", True)
     return job_id
@@ -140,7 +140,8 @@ def order(store: rota.Store) -> int:
 def test_the_page_names_a_value_that_does_not_fit(make_client: Callable[..., Client], store: rota.Store, order) -> None:
     run_quote(store, int)
 
-    page, redacted = make_client().text(f"/jobs/{order}"), make_client(redact=lambda job: None).text(f"/jobs/{order}")
+    clients = (make_client(authorize=lambda request, action: True, redact=hide) for hide in (None, lambda job: None))
+    page, redacted = (client.text(f"/jobs/{order}") for client in clients)
 
     for text in "cannot read this job's stored step 'quote'", "Mark as done", "Run again from here", "Run now":
         assert (text in page, text in redacted) == (True, True), text

@@ -117,7 +117,7 @@ def test_a_cancelled_saga_waits_for_a_worker_that_can_refund(rollout, source):
     start_saga(rollout, source)
     assert rollout.queue.request_cancel(rollout.id)
     rollout.run(int, times=4)
-    rollout.check_waits("cancel --force")
+    rollout.check_waits(f"without its cleanup with cancel({rollout.id})")
 
     assert rollout.run(int | str) is None
     assert rollout.effects == ["charge", "refund ch_1"]

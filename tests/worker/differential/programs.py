@@ -236,7 +236,8 @@ class WorkerLog(logging.Handler):
 
 class ThreadWarnings(logging.Handler):
     def emit(self, record: Any) -> None:
-        note("warned", True, record.args[0].partition(":")[0])
+        if "returned a placeholder" in record.msg:
+            note("warned", True, record.args[0].partition(":")[0])
 
 
 def spend(queue: SqliteQueue, limit: str, amount: int, *args: Any, original: Any = SqliteQueue.spend) -> Any:
