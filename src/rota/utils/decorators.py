@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable
 from contextlib import ContextDecorator
 from typing import Any
@@ -45,9 +46,17 @@ def describe_early_exit(function: Any) -> str:
 
 
 def _manager_of(wrapper: Any) -> ContextDecorator | None:
-    """Return the context manager that a plain function's wrapper enters, if `ContextDecorator` has put it there."""
+    """Return the context manager that a plain function's wrapper enters, if it is one that guards the call."""
     if getattr(wrapper, "__code__", None) is not _WRAPPER_CODE or not inspect.isfunction(wrapper):
         return None
     manager: ContextDecorator = inspect.getclosurevars(wrapper).nonlocals["self"]
-    # A class with its own `__call__`, such as OpenTelemetry's, has chosen this wrapper, so it runs as written.
-    return manager if type(manager).__call__ is ContextDecorator.__call__ else None
+    return None if _is_span(manager) else manager
+
+
+def _is_span(manager: ContextDecorator) -> bool:
+    """Recognize OpenTelemetry's manager, which guards nothing: a span that ends early is only too short."""
+    trace = sys.modules.get("opentelemetry.trace")
+    # Before 1.24, it has the class of every other `@contextmanager`.
+    if trace is None or type(manager).__call__ is ContextDecorator.__call__:
+        return False
+    return type(manager) is type(trace.NoOpTracer().start_as_current_span(""))
