@@ -113,6 +113,24 @@ def book() -> None:
         job.step("release", calls.append, "released")
 
 
+def _audited(function: Any) -> Any:
+    def audit(order: int, user: str) -> None: ...
+
+    audit.__qualname__ = function.__qualname__  # Like a function of the same name in another module.
+    return functools.wraps(function)(lambda *args: function(*args) or audit(*args))
+
+
+@task
+@_audited
+def audited_charge(order: int) -> None:
+    calls.append("charged")
+
+
+@task
+def await_rating() -> None:
+    rota.current_job().receive(rota.Signal("rating", int), timeout=600)
+
+
 def _with_currency(function: Any) -> Any:
     if inspect.iscoroutinefunction(function):
 

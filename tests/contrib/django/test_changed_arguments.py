@@ -63,3 +63,22 @@ def test_a_type_error_in_the_body_is_a_failure(site: Project, name: str) -> None
     valid.refresh()
     invalid.refresh()
     assert (valid.status, invalid.status, invalid.errors[0].exception_class) == ("SUCCESSFUL", "FAILED", TypeError)
+
+
+def test_a_decorators_own_type_error_is_a_failure(site: Project) -> None:
+    result = site.jobs.audited_charge.enqueue(1)
+    site.drain()
+
+    result.refresh()
+    assert (result.status, site.jobs.calls) == ("FAILED", ["charged"])
+
+
+def test_a_workflow_that_waits_for_code_that_fits_has_no_errors(site: Project) -> None:
+    result = site.jobs.await_rating.enqueue()
+    (job,) = site.store.queue().jobs()
+    site.store.queue().signal(job.id, "rating", "five")
+    site.drain()
+
+    result.refresh()
+    assert (result.status, result.errors) == ("READY", [])
+    assert "fit" in site.store.queue().explain(job.id).reason

@@ -14,6 +14,7 @@ from django.utils import timezone
 from rota.contrib.django.discovery import find_imported, find_task
 from rota.contrib.django.framework import InvalidTask, TaskError, TaskResult, TaskResultStatus, normalize_json
 from rota.model.rules import WORKER_LOST
+from rota.tasks.workflows.definitions import ValueMismatch
 from rota.utils.exports import public
 from rota.utils.tracebacks import error_message
 from rota.utils.validation import describe_multiple_values
@@ -31,7 +32,7 @@ _STATUS = {
 }
 # A stored error starts with a line that holds the exception's import path.
 _EXCEPTION = re.compile(r"(?=\S+\.\S)(\S+)\n")
-_MISMATCH = f"{IncompatiblePayload.__module__}.{IncompatiblePayload.__qualname__}\n"
+_MISMATCHES = tuple(f"{kind.__module__}.{kind.__qualname__}\n" for kind in (IncompatiblePayload, ValueMismatch))
 
 
 @public("rota.contrib.django")
@@ -69,8 +70,8 @@ def from_job(job: Any, backend: str) -> Any:
     attempts = [(failure.at - failure.seconds, failure.worker_id) for failure in failures]
     failures = [failure for failure in failures if failure.error != WORKER_LOST]  # `job.reason` stands for a crash.
     errors = [failure.error for failure in failures] or ([job.last_error] if job.last_error else [])
-    if state != "dead":  # Waiting for a worker that accepts the arguments is not a failure.
-        errors = [error for error in errors if not error.startswith(_MISMATCH)]
+    if state != "dead":  # Waiting for a worker whose code fits is not a failure.
+        errors = [error for error in errors if not error.startswith(_MISMATCHES)]
     finished_at: float | None = None
     run: dict[str, Any] = {}
     if state == "processing":
