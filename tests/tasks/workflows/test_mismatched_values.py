@@ -1,6 +1,7 @@
 """Workflows with a stored value that does not fit their code, and their ways out. Contract: F4, F7, F9, F16, F17."""
 
 import dataclasses
+import json
 import uuid
 
 import pydantic
@@ -489,3 +490,36 @@ def test_a_gather_ignores_a_new_field_of_a_renamed_class(rollout):
     renamed.__name__ = renamed.__qualname__ = "OrderLine"
 
     assert rollout.run(renamed, ONE, TWO) == "done"
+
+
+class KeyRing:
+    """Writes with its last key, and reads with any of them."""
+
+    def __init__(self, *keys):
+        self.keys = keys
+
+    def encode(self, value):
+        return json.dumps([self.keys[-1], value])
+
+    def decode(self, text):
+        key, value = json.loads(text)
+        if key not in self.keys:
+            raise LookupError(f"unknown key {key}")
+        return value
+
+
+@SOURCES
+def test_a_value_that_only_a_newer_codec_decodes_waits_for_that(tmp_path, source):
+    clock, url = ManualClock(), f"sqlite:///{tmp_path}/jobs.db?durability=normal"
+    with rota.open(url, clock=clock, codec=KeyRing(1)) as old, rota.open(url, clock=clock, codec=KeyRing(1, 2)) as new:
+        rollout = Rollout(new, clock)
+        rollout.queue.enqueue = old.queue("default").enqueue
+        start_saga(rollout, source)
+        rollout.queue.signal(rollout.id, "go", True)
+
+        rollout.store = old
+        rollout.run(str, times=4)
+        rollout.check_waits(source, "unknown key 2")
+
+        rollout.store = new
+        assert (rollout.run(str), rollout.job.result) == ("done", "ch_1")
