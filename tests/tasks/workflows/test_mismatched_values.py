@@ -474,9 +474,9 @@ def test_a_gather_with_the_same_fields_and_other_items_dies(rollout, items):
     assert "different items" in rollout.job.last_error
 
 
-@pytest.mark.parametrize(("gift", "state"), [(False, "done"), (True, "pending")])
-def test_a_field_that_only_another_release_sets_counts_as_new_in_a_gather(rollout, gift, state):
-    """A model stores only the fields that are set."""
+@pytest.mark.parametrize(("gift", "state"), [(False, "done"), (True, "dead")])
+def test_a_gather_whose_items_set_another_field_of_the_same_model(rollout, gift, state):
+    """A model stores only the fields that are set. No release has changed it, so there is none to wait for."""
     line = pydantic.create_model("Line", sku=(int, ...), gift=(bool, False))
     start_gather(rollout, line, ONE, TWO)
 
