@@ -91,9 +91,9 @@ class _StandInId(int):
     def __format__(self, spec: str = "") -> str:
         caller = sys._getframe(1)  # noqa: SLF001  Documented, despite its name.
         warn_once(
-            "the job ID that %s uses is a stand-in, which a retry may not repeat, because a plain thread or a "
-            "micro-batch call has no job. For a key, read the ID in the task and pass it on, or put a key in each "
-            "item. For a log, write `job.id or 0`",
+            "the job ID that %s uses is a stand-in, which a retry may not repeat, because there is no job in a plain "
+            "thread, a micro-batch call or a pool's call that outlives its job. For a key, read the ID in the task and "
+            "pass it on, or put a key in each item. For a log, write `job.id or 0`",
             f"{caller.f_code.co_filename}:{caller.f_lineno}",
         )
         return format(int(self), spec)

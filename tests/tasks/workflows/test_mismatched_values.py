@@ -215,6 +215,15 @@ def test_a_worker_that_crashes_before_its_release_leaves_no_wait_behind(rollout)
     assert rollout.queue.redrive([rollout.id], from_step="charge").ids == []
 
 
+def test_a_misspelled_step_is_not_recorded_in_a_job_that_waits(rollout):
+    start_saga(rollout, "step")
+    rollout.queue.signal(rollout.id, "go", True)
+    rollout.run(int)
+
+    with pytest.raises(ValueError, match="no failed step 'chrage', but it has step 'charge'"):
+        rollout.queue.redrive([rollout.id], step="chrage", value=7)
+
+
 def test_explain_still_names_the_value_once_the_job_is_due(rollout):
     start_saga(rollout, "step")
     rollout.queue.signal(rollout.id, "go", True)
