@@ -21,6 +21,9 @@ import sys
 import time
 import types
 import warnings
+from importlib.abc import Loader
+from importlib.machinery import ModuleSpec
+from importlib.util import module_from_spec
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, NamedTuple
@@ -67,7 +70,7 @@ def run_page(page: Path) -> int:
     """Run a page's examples and return their count. Stop at the first failure."""
     # Keep the worker's warnings off stderr, which must stay empty.
     logging.getLogger("rota").addHandler(logging.StreamHandler(io.StringIO()))
-    module = types.ModuleType("page")
+    module = module_from_spec(ModuleSpec("page", Loader()))  # Without a loader, formatting a traceback warns.
     sys.modules["page"] = module
     sys.path.insert(0, "")
     blocks = read_blocks(page.read_text(encoding="utf-8"))
