@@ -8,12 +8,12 @@ import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import pytest
 
 import rota
-from support.modules import empty_module
 
 from .helpers import Load, read_block
 
@@ -23,7 +23,7 @@ def load(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Load:
     """A function that runs a page's block in a module, optionally only `until` its demonstration starts."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("no_proxy", "*")
-    module = empty_module("recipe")
+    module = ModuleType("recipe")
     monkeypatch.setitem(sys.modules, "recipe", module)
 
     def load(page: str, marker: str, *, until: str = r"\Z", **names: Any) -> Any:
