@@ -6,7 +6,7 @@ is both its URL, `/actions/<key>`, and the permission passed to `authorize`.
 
 from collections.abc import Callable
 
-from rota.web.actions import jobs, queues, schedules
+from rota.web.actions import jobs, queues, schedules, workflows
 from rota.web.actions.base import ActionForm
 from rota.web.context import Context
 from rota.web.forms import Form
@@ -14,10 +14,10 @@ from rota.web.forms import Form
 ACTIONS: dict[str, Callable[[Context, Form], ActionForm]] = {
     "cancel": jobs.cancel,
     "run-now": jobs.run_now,
-    "signal": jobs.signal,
+    "signal": workflows.signal,
     "redrive": jobs.redrive,
     "update": jobs.update,
-    "repair": jobs.repair,
+    "repair": workflows.repair,
     "purge": jobs.purge,
     "pause": queues.pause,
     "resume": queues.resume,
