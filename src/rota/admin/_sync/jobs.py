@@ -25,7 +25,7 @@ _MAX_CHECKED_JOBS = 500  # Each unique key costs a query.
 _WAITS = {
     "sleep": "sleeping in a workflow, which only ending the wait changes",
     "signal": "waiting for a signal, which only sending it or ending the wait changes",
-    "interval": "waiting between two rounds of a loop",
+    "interval": "waiting between two rounds of a loop, which only ending the wait changes",
 }
 
 

@@ -19,7 +19,7 @@ def repair(context: Context, form: Form) -> ActionForm:
         return ActionForm(
             action=RepairWorkflow(queue, id, from_steps=[form.name("from_step")]),
             button="Run again",
-            description="The workflow forgets these steps and is redriven. Signals keep their values.",
+            description="The workflow forgets these steps and is redriven. Any others keep their values.",
             command=Command("redrive", queue, id, from_step=form.name("from_step"), force=force),
             home=job_list(form),
         )
@@ -42,7 +42,7 @@ def signal(context: Context, form: Form) -> ActionForm:
         return ActionForm(
             action=EndWait(queue, id, name),
             button="End wait",
-            description="The workflow continues now, as if its sleep were over or its signal had timed out.",
+            description="The workflow continues now, as if its wait were over or its signal had timed out.",
             command=Command("signal", id, name, queue=queue),
             home=job_list(form),
         )

@@ -1,0 +1,79 @@
+"""The harm that running a workflow again from a step may do, which the operator has to rule out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from rota.model.checkpoints import describe, finished_work, owner_of
+from rota.model.history import History
+
+
+class Rewind(NamedTuple):
+    """How a repair divides a workflow's keys. Each list has the order of the history."""
+
+    named: set[str]
+    """The keys that the operator has chosen."""
+    before: list[str]
+    """Those that the workflow had passed when it reached the first of these."""
+    kept: list[str]
+    """Those that keep their outcome: the ones before, parallel siblings, and signals."""
+    repeated: list[str]
+
+
+def of_rewind(history: History, rewind: Rewind) -> Iterator[str]:
+    """Yield each doubt as a clause that names the danger, and the safe alternative if there is one."""
+    finished = set(finished_work(history.stored))
+    held = [key for key in rewind.kept if key in finished]
+    # A compensation does not say what it undoes, so any earlier work may be affected.
+    if held and (cleanups := _forgotten_cleanups(history, rewind.repeated, finished)):
+        yield (
+            f"{describe(cleanups)} may have undone {describe(held)}, which would not run again: start from the first "
+            "step that was undone"
+        )
+    if signals := _possible_answers(history, rewind):
+        yield (
+            f"the value of {describe(signals)} would be used again, although it may answer work that is repeated: to "
+            f"wait for a new value, also run the job again from {signals[0]!r}"
+        )
+    others = [key for key in rewind.repeated if key in finished and key not in rewind.named]
+    if others and any(history.call(key) is None for key in rewind.repeated):
+        yield (
+            f"{describe(others)} would run again too, and may include a parallel step or a compensation: an older "
+            "release or an operator stored some of these steps without recording that"
+        )
+
+
+def _forgotten_cleanups(history: History, repeated: list[str], finished: set[str]) -> list[str]:
+    """Return the repeated work that may have been a compensation, unless the next run is sure to reach it again."""
+    uncertain = repeated[_count_certain(history, repeated, finished) :]
+    work = {key: history.start(key) for key in uncertain if not key.startswith(("sleep:", "signal:"))}
+    # Sagas are told to write a shield. A bare handler is a fallback if the workflow has got past it.
+    ends_in_cleanup = any(start.may_be_cleanup for start in list(work.values())[-1:])
+    return [key for key, start in work.items() if start.in_shield or (start.in_handler and ends_in_cleanup)]
+
+
+def _count_certain(history: History, repeated: list[str], finished: set[str]) -> int:
+    """Return how many of the repeated keys the next run is sure to reach.
+
+    It sees the stored values and failures, so it takes the same path up to the first of them. If that is in a handler,
+    it goes on through that handler, so an operator can repeat a compensation without being asked.
+    """
+    first = history.start(repeated[0])
+    for index, key in enumerate(repeated):
+        # This handles an error from outside the steps, which is not stored and may not recur.
+        if f"handler:{key}" in history.stored and key in finished:
+            return index
+        start = history.start(key)
+        if index and not (first.in_handler and start.in_handler and start.in_shield == first.in_shield):
+            return index
+        if f"failed:{key}" in history.stored:  # What follows may be the handler of this failure.
+            return index + 1
+    return len(repeated)
+
+
+def _possible_answers(history: History, rewind: Rewind) -> list[str]:
+    """Return the kept signals that may have been sent after the repeated work began."""
+    passed = set(rewind.before)
+    since = max((index + 1 for index, name in enumerate(history.events) if owner_of(name) in passed), default=0)
+    return [name for name in history.events[since:] if history.is_sent(name) and name not in rewind.named]

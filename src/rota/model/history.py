@@ -1,0 +1,86 @@
+"""What a workflow's checkpoints show about its past. `checkpoints` describes their layout."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from rota.model import checkpoints
+from rota.model.checkpoints import CANCELLED, NO_VALUE, LoopState, Start, owner_of
+from rota.model.rows import CheckpointRow
+
+# The other checkpoints of a step, such as `failed:`, may be stored after later steps have finished.
+_TIMELY_KINDS = ("step", "loop", "sleep", "signal", "gather", "started", "error", "deadline", "children")
+
+Stored = Mapping[str, CheckpointRow]
+"""A job's checkpoints by name."""
+
+
+class History:
+    """The order of a workflow's steps, loops, waits and gathers, and where each of them began.
+
+    Each is known by its key, such as `step:charge`. All but the waits are *work*.
+
+    Attributes:
+        stored: The checkpoints.
+        events: The names of those that show when something ran or was sent, oldest first.
+        keys: The keys, ordered by when each last ran.
+    """
+
+    def __init__(self, stored: Stored) -> None:
+        self.stored = stored
+        rows = sorted(stored.values(), key=lambda row: row.at)
+        self.events = [row.name for row in rows if row.name.partition(":")[0] in _TIMELY_KINDS]
+        self.keys = list(dict.fromkeys(map(owner_of, reversed(self.events))))[::-1]
+
+    def find(self, name: str) -> list[str]:
+        """Return the keys that `NAME` or `KIND:NAME` can mean. A signal's value counts only if nothing else matches."""
+        found = [name] if name in self.keys else [key for key in self.keys if key.partition(":")[2] == name]
+        return [key for key in found if not self.is_sent(key)] or found
+
+    def shortest_name(self, key: str) -> str:
+        """Return what to pass to `find` in order to get exactly this key."""
+        name = key.partition(":")[2]
+        return name if self.find(name) == [key] else key
+
+    def start(self, key: str) -> Start:
+        """Return where a step, loop or gather began, as far as that was recorded."""
+        if row := self.stored.get(f"started:{key}"):
+            return Start.decode(row.value)
+        return Start("", f"shielded:{key}" in self.stored, f"handler:{key}" in self.stored)
+
+    def call(self, key: str) -> str | None:
+        """Return a key's `Start.call`. It is unknown for a step that no worker since 0.3.0 has run."""
+        if not key.startswith("step:"):
+            return ""
+        if key in self.stored:
+            return checkpoints.call_of(self.stored[key].value)
+        return self.start(key).call if f"started:{key}" in self.stored else None
+
+    def siblings(self, key: str) -> set[str]:
+        """Return the other steps of a key's `parallel` call."""
+        call = self.call(key)
+        return {other for other in self.keys if self.call(other) == call} - {key} if call else set()
+
+    def is_sent(self, key: str) -> bool:
+        """Return whether a key is that of a signal with a value."""
+        row = self.stored.get(key)
+        return key.startswith("signal:") and row is not None and row.value not in (NO_VALUE, CANCELLED)
+
+    def has_place(self, key: str) -> bool:
+        """Return whether the order shows when the workflow reached a key. A signal can be sent at any time."""
+        return not self.is_sent(key) or f"deadline:{key}" in self.stored
+
+    def open_work(self) -> list[str]:
+        """Return the steps or the loop that the workflow stopped in. They have begun, and its next run calls them."""
+        last = next((key for key in reversed(self.keys) if self.has_place(key)), None)
+        latest = set() if last is None else {last, *self.siblings(last)}
+        if last is not None and self.call(last) is None:  # Any earlier step may have run beside it.
+            latest = set(self.keys)
+        return [key for key in self.keys if key in latest and self._is_open(key)]
+
+    def _is_open(self, key: str) -> bool:
+        if not key.startswith(("step:", "loop:")) or f"failed:{key}" in self.stored:
+            return False
+        if key not in self.stored:
+            return True
+        return key.startswith("loop:") and LoopState.decode(self.stored[key].value).cursor is not None
