@@ -81,7 +81,7 @@ def test_missing_sqlite_file_is_shown_once_it_exists(tmp_path: Path) -> None:
         ("/tasks?range=1y", 400, "range must be one of 1h, 1d, 7d"),
         ("/queues/detail", 400, "queue is required"),
         ("/actions/purge?queue=a&cause=b&as_of=nan", 400, "finite number"),
-        ("/jobs/99", 404, "Job #99 has finished"),
+        ("/jobs/99", 404, "Job #99 was not found"),
         ("/schedules/detail?name=a", 404, "Schedule a does not exist"),
     ],
 )

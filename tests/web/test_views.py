@@ -12,7 +12,7 @@ from rota import JobSpec
 from rota.testing import ManualClock
 from support.dashboard import report
 
-from .conftest import Client
+from .conftest import Client, visible_text
 
 
 def test_task_metrics(read: Callable[[str], str], store: rota.Store) -> None:
@@ -122,9 +122,75 @@ def test_a_missing_jobs_page_says_whether_an_operator_removed_it(client: Client,
     client.perform("cancel", queue="q", id=cancelled)
     client.perform("purge", queue="q", id=deleted)
 
-    for job_id, fate in {done: "has finished", cancelled: "was cancelled", deleted: "was deleted"}.items():
+    for job_id, fate in {done: "was not found", cancelled: "was cancelled", deleted: "was deleted"}.items():
         for url in f"/jobs/{job_id}", f"/search?q=%23{job_id}":
             assert f"Job #{job_id} {fate}" in client.get(url).text
+
+
+def test_search_for_a_bare_id_leads_to_a_removed_job(client: Client, store: rota.Store) -> None:
+    queue = store.queue("q")
+    cancelled, done = queue.enqueue("a"), queue.enqueue("b")
+    client.perform("cancel", queue="q", id=cancelled)
+    assert queue.claim_one().ack()
+
+    assert f"Job #{cancelled} was cancelled An operator" in visible_text(client.get(f"/search?q={cancelled}").text)
+    assert client.link(f"/search?q={done}", f"Job #{done}") == f"/jobs/{done}"
+
+    other = queue.enqueue({"order": cancelled})
+    assert client.job_ids(f"/search?q={cancelled}") == [other]
+    assert f"Job #{cancelled} was cancelled." in client.text(f"/search?q={cancelled}")
+    queue.enqueue("c", group=str(cancelled))
+    assert f"Job #{cancelled} was cancelled. Match Queue Group {cancelled}" in client.text(f"/search?q={cancelled}")
+
+
+def test_a_groups_pause_shows_its_end(client: Client, store: rota.Store) -> None:
+    queue = store.queue("mails")
+    queue.enqueue(1, group="acme", delay=7_200)
+    client.perform("pause", queue="mails", group="acme", duration="1h")
+
+    for url in "/queues/groups?queue=mails", "/jobs?queue=mails&group=acme", "/", "/queues":
+        assert "until 23:14:00" in client.text(url), url
+    assert "Group acme in mails is paused until 23:14:00" in client.text("/")
+
+    client.perform("pause", queue="mails", duration="10m")
+    page = client.text("/jobs?queue=mails&group=acme")
+    assert "This queue is paused until 22:24:00. This group is paused until 23:14:00." in page
+
+
+def test_throughput_headings_name_their_period(client: Client, store: rota.Store) -> None:
+    report(store, "mails", 60, task="deliver")
+
+    assert "Jobs/min (up to 5m)" in client.text("/queues")
+    assert "Jobs/min (1h)" in client.text("/tasks")
+    assert "Jobs/min (7d)" in client.text("/queues/detail?queue=mails&range=7d")
+
+
+@pytest.mark.parametrize(("operator_cancels", "status"), [(False, "Done or deleted"), (True, "Cancelled")])
+def test_unrelated_audit_entries_do_not_change_a_last_run(
+    client: Client, store: rota.Store, clock: ManualClock, operator_cancels: bool, status: str
+) -> None:
+    store.schedules.put("digest", "@daily", JobSpec(1))
+    job_id = store.schedules.run_now("digest")
+    if operator_cancels:
+        client.perform("cancel", queue="default", id=job_id)
+    else:
+        assert store.queue().claim_one().ack()
+    clock.advance(120)
+    for _ in range(450):
+        store.log_action("admin", "rota pause other", queue="other")
+
+    for url in "/schedules", "/schedules/detail?name=digest":
+        assert f"{status} 2m ago" in client.text(url)
+    assert store.schedules.get("digest").last_fire_time is None
+
+
+def test_a_last_run_is_found_in_another_queue(client: Client, store: rota.Store) -> None:
+    store.schedules.put("digest", "@daily", JobSpec(1, queue="old"))
+    job_id = store.schedules.run_now("digest")
+    store.schedules.put("digest", "@daily", JobSpec(1, queue="new"))
+
+    assert "Pending" in client.text("/schedules")
+    assert f'href="/jobs/{job_id}?queue=old"' in client.get("/schedules").text
 
 
 def test_a_schedules_interval_and_last_run_are_exact(client: Client, store: rota.Store, clock: ManualClock) -> None:
@@ -141,6 +207,8 @@ def test_a_cancelled_job_of_a_retried_sample_is_not_shown_as_done(client: Client
     done, cancelled = queue.enqueue_many(range(2))
     assert queue.claim_one().ack()
     client.perform("cancel", queue="mails", id=cancelled)
+    for _ in range(100):
+        store.log_action("admin", "rota pause other", queue="other")
 
     page = client.text(f"/failures/redrive?queue=mails&cause=x&sample={done}&sample={cancelled}")
 

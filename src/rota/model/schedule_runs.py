@@ -3,6 +3,8 @@
 A schedule's jobs carry its key in a header, and the worker that settles one writes the record. Like `declared_limits`,
 that is the pause of a group in the internal queue, with the time as its reason. The key is a digest and the pause ends,
 so deleting a schedule needs no clean-up, and leaves no name behind.
+
+A second record of that kind has the job ID and the time of the latest manual run, which `last_fire_time` leaves out.
 """
 
 from __future__ import annotations
@@ -34,6 +36,25 @@ class Health(NamedTuple):
 def key(row: ScheduleRow) -> str:
     """Return what identifies a schedule. One that is deleted and put again has another key."""
     return blake2b(f"{row.created_at} {row.name}".encode(), digest_size=8).hexdigest()
+
+
+class ManualRun(NamedTuple):
+    """A run that was started with `run_now`."""
+
+    job_id: int
+    at: int
+
+    @staticmethod
+    def group(schedule: str) -> str:
+        """Return the group of a schedule's record."""
+        return f"{GROUP_PREFIX}{blake2b(schedule.encode(), digest_size=8).hexdigest()} manual"
+
+    @classmethod
+    def decode(cls, record: Pause | None) -> ManualRun | None:
+        return cls(*map(int, record.reason.split())) if record and record.reason else None
+
+    def encode(self) -> str:
+        return f"{self.job_id} {self.at}"
 
 
 def health(row: ScheduleRow, trigger: Trigger, record: Pause, now: int) -> Health:

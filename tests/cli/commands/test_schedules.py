@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 import rota
@@ -39,6 +41,16 @@ def test_list_shows_the_last_job_and_pause_reason(cli: Cli, store: rota.Store, s
     out = cli.ok("schedules", "list").out
     assert f"{job}: dead, no answer" in out
     assert "paused: holidays" in out
+
+
+def test_list_shows_a_manual_run_that_was_cancelled(cli: Cli, schedules: rota.types.Schedules) -> None:
+    job = cli.ok("schedules", "run", "poll", "--json").json
+    cli.ok("cancel", str(job))
+
+    (listed,) = cli.ok("schedules", "list", "poll", "--json").json
+    assert (listed["last"], listed["last_fire_time"]) == (f"{job}: cancelled", None)
+    assert listed["last_run_at"] is not None
+    assert re.search(rf"(ago|now) +{job}: cancelled", cli.ok("schedules", "list").out)
 
 
 def test_run_pause_resume_and_delete(cli: Cli, store: rota.Store, schedules: rota.types.Schedules) -> None:

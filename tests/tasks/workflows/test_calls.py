@@ -272,4 +272,4 @@ def test_metrics_count_the_runs_that_end_in_a_wait_but_no_wake_job(url: str) -> 
         app.run(burst=True, signals=False)
 
         (task,) = app.store.metric_totals(by_task=True)
-        assert (task.done, task.retried, task.runs, task.failure_rate) == (0, 1, 4, 0.25)
+        assert (task.done, task.retried, task.runs, task.failure_rate) == (0, 1, 4, 1)

@@ -7,9 +7,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from rota import records
 from rota.admin._async.actions import Action
 from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_place
 from rota.admin.selection import Scope
+from rota.client import conversions
 from rota.client._async import runtime
 from rota.client.options import given
 from rota.client.stores import AsyncStore
@@ -65,7 +67,7 @@ class Pause(_PauseAction):
 
     async def _earlier_pause(self, store: AsyncStore) -> rows.Pause | None:
         """Return the pause that this one would replace, or refuse to."""
-        earlier = await _read_pause(store, self.queue, self.group)
+        earlier = await read_pause(store, self.queue, self.group)
         if earlier and earlier.until is None and self.until is not None and not self.replace:
             place = describe_place(self.queue, self.group)
             raise Refused(
@@ -80,7 +82,7 @@ class Resume(_PauseAction):
     """End the pause of a queue or one of its groups."""
 
     async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
-        place, pause = describe_place(self.queue, self.group), await _read_pause(store, self.queue, self.group)
+        place, pause = describe_place(self.queue, self.group), await read_pause(store, self.queue, self.group)
         if pause is None:
             return Plan(summary=f"resume {place}", no_effect=f"The {place} is not paused.")
         notes = [f"It is paused {_describe_pause(pause)}."]
@@ -96,17 +98,24 @@ class Resume(_PauseAction):
             advice.append(Advice("the whole store is still paused", "run", Command("resume", all=True)))
         if not await store.queue(self.queue).resume(**given(group=self.group)):
             return Outcome(f"The {place} is not paused.", False, is_change=False, advice=advice)
-        if self.group is not None and await _read_pause(store, self.queue, None):
+        if self.group is not None and await read_pause(store, self.queue, None):
             advice.append(Advice("the queue itself is still paused", "run", Command("resume", self.queue)))
         return Outcome(f"Resumed {place}.", True, queue=self.queue, advice=advice)
 
 
-async def _read_pause(store: AsyncStore, queue: str, group: str | None) -> rows.Pause | None:
+async def read_pause(store: AsyncStore, queue: str, group: str | None) -> rows.Pause | None:
+    """Return a queue's or a group's own pause."""
     # `explain` would not do: it gives only the first reason, and a paused queue hides a paused group.
     engine = store.session.engine.queue(queue, {})
     if group is None:
         return (await runtime.call(store.session.engine, engine.stats)).pause
     return (await runtime.call(store.session.engine, engine.explain_input, None, group)).group_pause
+
+
+async def group_pause(store: AsyncStore, queue: str, group: str) -> records.Pause | None:
+    """Like `read_pause`, with times in seconds."""
+    row = await read_pause(store, queue, group)
+    return None if row is None else conversions.pause(row)
 
 
 def _describe_pause(pause: rows.Pause) -> str:
@@ -150,7 +159,7 @@ class Configure(Action):
         """Return the options that a starting worker would set, as far as the app and the store know."""
         engine, declared = store.session.engine, set(self.declared)
         for option in declared_limits.OPTIONS:
-            entry = await _read_pause(store, rules.BINDINGS_QUEUE, declared_limits.group_name(self.queue, option))
+            entry = await read_pause(store, rules.BINDINGS_QUEUE, declared_limits.group_name(self.queue, option))
             if entry is not None and entry.reason != declared_limits.REMOVED:
                 declared.add(option)
         # An operator's change erases the entry, but running workers go on reporting what they declare.

@@ -8,6 +8,7 @@ from functools import partial
 from starlette.exceptions import HTTPException
 
 from rota import AsyncStore, DeadLetterFilter
+from rota.admin._async.audit import find_removals
 from rota.admin._async.workers import has_worker
 from rota.admin.status import Status, job_status, missing_status
 from rota.client.options import ALL, given
@@ -71,23 +72,23 @@ async def redrive(context: Context) -> Page:
         form = redrive_form(context, Form((name, value or "") for name, value in {**fields, "as_of": as_of}.items()))
     except ValueError as error:
         raise HTTPException(400, f"Invalid URL: {error}.") from None
+    # The sample comes first: if one of its jobs died after the group was read, the page would contradict itself.
+    sample = {id: await queue.get_job(id) for id in context.integers("sample")[:_SAMPLE_SIZE]}
+    jobs = [job for job in sample.values() if job]
+    removals = await find_removals(context.store, [id for id, job in sample.items() if job is None])
+    statuses = [job_status(job, context.now) if job else missing_status(removals.get(id)) for id, job in sample.items()]
     plan = await form.action.plan(context.store)
-    ids = context.integers("sample")[:_SAMPLE_SIZE]
-    sample = [await queue.get_job(id) for id in ids]
-    entries = await context.store.audit_log() if None in sample else []
-    statuses = [
-        job_status(job, context.now) if job else missing_status(id, entries)
-        for id, job in zip(ids, sample, strict=True)
-    ]
+    where = DeadLetterFilter(cause=cause, **given(error=context.error_text, since=context.failed_since))
     values = {
         "queue": queue.name,
         "cause": cause,
         "fields": {**fields, "as_of": as_of, "back": context.text("back")},
         "plan": plan,
+        "died_later": None if plan.count else await load_errors(context.store, [queue.name], where, limit=0),
         "is_partial": plan.count == MAX_JOBS,
         "next_sample": plan.scope.ids()[:_SAMPLE_SIZE],
         "outcomes": Counter(Status(status.label, status.tone) for status in statuses),
-        "failed_again": [job for job in sample if job and job.attempts and job.state in ("pending", "dead")],
+        "failed_again": [job for job in jobs if job.attempts and job.state in ("pending", "dead")],
         "has_worker": await has_worker(queue, await context.store.workers(), context.now),
         "rate": DEFAULT_RATE,
         "failures": origin(context.text("back")) or Link("/failures"),
@@ -95,5 +96,5 @@ async def redrive(context: Context) -> Page:
         "is_allowed": await context.is_allowed("redrive"),
     }
     # Each refresh reads the whole error group, so refresh only while there is something to watch.
-    is_running = any(job and job.state in ("pending", "processing") for job in sample)
+    is_running = any(job.state in ("pending", "processing") for job in jobs)
     return Page("redrive.html", "Retry dead jobs", values, auto_refresh=is_running, pinned={"as_of": as_of})

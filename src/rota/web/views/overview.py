@@ -37,6 +37,7 @@ async def _load_page(context: Context) -> Page:
         "ready": format_count(sum(queue.ready for queue in summaries), any(queue.ready_capped for queue in summaries)),
         "running": _total([queue.running for queue in summaries]),
         "retrying": _total([queue.retrying for queue in summaries]),
+        "dead": _total([queue.dead for queue in health.queues]),
         "queues": sorted(health.queues, key=_urgency)[:_MAX_QUEUES],
     }
     urgent = sum(alert.tone != "info" for alert in alerts)
@@ -47,6 +48,6 @@ def _total(counts: list[int]) -> str:
     return format_count(sum(counts), capped=any(count >= COUNT_LIMIT for count in counts))
 
 
-def _urgency(queue: QueueSnapshot) -> tuple[bool, int, str]:
+def _urgency(queue: QueueSnapshot) -> tuple[bool, int, bool, str]:
     # Bucketing the latency keeps rows from swapping places on every refresh.
-    return queue.problem is None, -bisect(_LATENCY_BUCKETS, queue.latency), queue.name
+    return queue.problem is None, -bisect(_LATENCY_BUCKETS, queue.latency), not queue.dead, queue.name

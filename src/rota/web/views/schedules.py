@@ -2,36 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from datetime import datetime
-from typing import NamedTuple
+from functools import partial
 
 from starlette.exceptions import HTTPException
 
-from rota.admin.status import Status, job_status, missing_status
+from rota.admin._async.last_runs import last_runs
 from rota.model import cron
-from rota.records import AuditEntry, Schedule
 from rota.utils.formatting import format_json
 from rota.web.context import PAGE_SIZE, Context, Page
 
 _UPCOMING_RUNS = 5
 
 
-class LastRun(NamedTuple):
-    status: Status
-    enqueued_at: float | None
-    is_stored: bool
-
-
 async def schedule_list(context: Context) -> Page:
     """List the schedules by name, with their last and next runs."""
+    after = context.name("after")
+    load = partial(_load_list, context, after)
+    # Finding out whether a run was cancelled reads the audit log back to that run.
+    return await (context.cached("schedules", load) if after is None else load())
+
+
+async def _load_list(context: Context, after: str | None) -> Page:
     try:
-        schedules = await context.store.schedules.list(limit=PAGE_SIZE + 1, after=context.name("after"))
+        schedules = await context.store.schedules.list(limit=PAGE_SIZE + 1, after=after)
     except ValueError as error:
         raise HTTPException(409, f"Cannot list the schedules: {error}.") from None
-    audit_log = await context.store.audit_log()
     values = {
-        "rows": [(schedule, await _last_run(context, schedule, audit_log)) for schedule in schedules[:PAGE_SIZE]],
+        "schedules": schedules[:PAGE_SIZE],
+        "last_runs": await last_runs(context.store, schedules[:PAGE_SIZE]),
         "cursor": schedules[PAGE_SIZE - 1].name if len(schedules) > PAGE_SIZE else None,
     }
     return Page("schedules.html", "Schedules", values)
@@ -50,19 +49,8 @@ async def schedule_detail(context: Context) -> Page:
     values = {
         "schedule": schedule,
         "runs": [(run, f"{datetime.fromtimestamp(run, zone):%a %H:%M %Z}" if is_local else None) for run in runs],
-        "last_run": await _last_run(context, schedule, await context.store.audit_log()),
+        "last_run": (await last_runs(context.store, [schedule])).get(name),
         "arguments": None if context.dashboard.redactors(schedule.item.name) else format_json(schedule.item.payload),
         "allowed": await context.allowed("schedule"),
     }
     return Page("schedule.html", name, values)
-
-
-async def _last_run(context: Context, schedule: Schedule, audit_log: Sequence[AuditEntry]) -> LastRun | None:
-    """Describe a schedule's latest job."""
-    if (job_id := schedule.last_job) is None:
-        return None
-    if job := await context.store.queue(schedule.item.queue or "default").get_job(job_id):
-        return LastRun(job_status(job, context.now), job.enqueued_at, is_stored=True)
-    # Only the audit log knows when a run was started by hand.
-    by_hand = (entry.at for entry in audit_log if job_id in entry.ids and entry.command.startswith("rota schedules "))
-    return LastRun(missing_status(job_id, audit_log), next(by_hand, schedule.last_fire_time), is_stored=False)

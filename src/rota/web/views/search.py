@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 from starlette.responses import RedirectResponse, Response
 
+from rota.admin._async.audit import find_removal
+from rota.admin.status import missing_status
 from rota.client.selection import Selection
 from rota.records import SearchResult
 from rota.web.context import Context, Page
@@ -31,21 +33,28 @@ async def search(context: Context) -> Page | Response:
     """
     text = (context.name("q") or "").strip()
     # Pages print IDs as "#113".
-    if (number := re.fullmatch(r"#\s*([0-9]{1,18})", text)) and (job := await context.store.get_job(int(number[1]))):
+    number = re.fullmatch(r"#?\s*([0-9]{1,18})", text)
+    job_id, is_only_id = int(number[1]) if number else None, text.startswith("#")
+    if job_id is not None and is_only_id and (job := await context.store.get_job(job_id)):
         results = [SearchResult(job.queue, job.id)]
     else:
         results = await context.store.search(text) if text else []
+    missing_id = None if any(result.job == job_id for result in results) else job_id
+    removal = None if missing_id is None else await find_removal(context.store, missing_id)
     matches = [_match(context, text, result) for result in results]
     queues = await context.store.queues()
     if text in queues:
         matches.insert(0, Match(f"Queue {text}", text, context.url("/queues/detail", queue=text)))
-    if len(matches) == 1:
+    if len(matches) == 1 and not removal:
         return RedirectResponse(matches[0].url, 303)
     rows, unfinished = await _search_arguments(context, queues, text) if text and not matches else ([], {})
-    if number and not (matches or rows):
-        return RedirectResponse(context.url(f"/jobs/{number[1]}"), 303)  # That page says what became of the job.
+    # A bare number that the store knows nothing about is more likely an argument, such as an order's number.
+    if number and (is_only_id or removal) and not (matches or rows):
+        return RedirectResponse(context.url(f"/jobs/{job_id}"), 303)  # That page says what became of the job.
     values = {
         "text": text,
+        "missing_id": missing_id,
+        "fate": missing_status(removal).label.lower() if removal else "not found",
         "matches": matches[:_MAX_MATCHES],
         "rows": rows[:_MAX_MATCHES],
         "total": len(matches) + len(rows),
