@@ -113,7 +113,8 @@ def random_case(world: World, jobs: Jobs) -> Case:
     if action == "update":
         changes = rng.choice([{"priority": rng.randrange(1, 10**6)}, {"move_to": MOVED}])
         rules.append(lambda job: job.state in ("pending", "dead"))
-        rules.append(lambda job: "priority" in changes or can_move(job))
+        holders = {world.store.queue(name).find_key("k") for name in QUEUES}
+        rules.append(lambda job: "priority" in changes or (can_move(job) and job.id not in holders))
     change = "".join(f" --{name.replace('_', '-')} {value}" for name, value in changes.items())
 
     def selects(job: JobRecord) -> bool:
@@ -153,7 +154,7 @@ def random_case(world: World, jobs: Jobs) -> Case:
 
 
 def can_move(job: JobRecord) -> bool:
-    """Workflows and their children stay. Moved jobs are deleted after each round, so their keys are free."""
+    """Workflows and their children stay."""
     return job.name not in ("parent", "child")
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Callable, Iterator
+from html.parser import HTMLParser
 from typing import Any
 
 import pytest
@@ -24,6 +25,20 @@ def read_only(request: object, action: str) -> bool:
 def visible_text(page: str) -> str:
     """Strip the tags from a page's body."""
     return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", page.partition("</header>")[2])).split())
+
+
+class _Inputs(HTMLParser):
+    """Collects what a browser would submit from the inputs of an action's form."""
+
+    def __init__(self, page: str) -> None:
+        super().__init__()
+        self.fields: dict[str, list[str]] = {}
+        self.feed(page.partition('<form id="action"')[2])
+
+    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
+        given = dict(attrs)
+        if tag == "input" and (given.get("type") != "checkbox" or "checked" in given):
+            self.fields.setdefault(str(given["name"]), []).append(given.get("value") or "")
 
 
 class Client(TestClient):
@@ -48,6 +63,10 @@ class Client(TestClient):
     def submit(self, path: str, **fields: object) -> Any:
         """Post a same-origin form, without following the redirect."""
         return self.post(path, data=fields, headers={"Sec-Fetch-Site": "same-origin"}, follow_redirects=False)
+
+    def save(self, page: Any, **typed: object) -> Any:
+        """Fill in the form of a confirmation page, and submit it."""
+        return self.submit(page.url.path, **_Inputs(page.text).fields | typed)
 
     def perform(self, action: str, **fields: Any) -> str:
         """Confirm an action, and return the text of the next page."""

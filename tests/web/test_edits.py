@@ -53,7 +53,7 @@ def test_edit_and_retry_needs_both_permissions(
     assert f"Updated job {dead_id}. Requeued 1 dead job." in message
     job = store.get_job(dead_id)
     assert (job.state, job.payload["copies"], job.payload["card"], job.max_attempts) == ("pending", 20, CARD, 5)
-    assert store.audit_log()[0].command == f"rota update mail {dead_id} --set copies=VALUE --max-attempts 5"
+    assert store.audit_log()[0].command == f"rota update mail {dead_id} --set copies=VALUE --max-attempts 5 --redrive"
 
 
 def test_equivalent_command_asks_for_the_app_if_it_needs_the_codec(tmp_path: Path) -> None:

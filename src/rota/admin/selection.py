@@ -27,11 +27,13 @@ class Scope:
         jobs: Ascending job IDs, by queue and by the state that they were in.
         descendants: The other jobs that go along with them.
         last_death: When the last of the dead jobs died. One that has been redriven and died again is later.
+        doubtful: The jobs that are changed only if the operator accepts a doubt about them.
     """
 
     jobs: dict[tuple[str, State], list[int]] = field(default_factory=dict)
     descendants: set[int] = field(default_factory=set)
     last_death: int = 0
+    doubtful: set[int] = field(default_factory=set)
 
     def ids(self, queue: str | None = None) -> list[int]:
         """Return the IDs of the jobs in one queue, or in all of them."""
@@ -45,7 +47,9 @@ class Scope:
     def encode(self) -> str:
         """Return a compact text for a form, so that any server process can carry out the plan."""
         jobs = [(queue, state, _gaps(ids)) for (queue, state), ids in self.jobs.items()]
-        document = json.dumps([jobs, _gaps(self.descendants), self.last_death], separators=(",", ":"))
+        document = json.dumps(
+            [jobs, _gaps(self.descendants), self.last_death, _gaps(self.doubtful)], separators=(",", ":")
+        )
         return base64.urlsafe_b64encode(zlib.compress(document.encode())).decode()
 
     @classmethod
@@ -53,12 +57,13 @@ class Scope:
         """Undo `encode`. The text needs no signature, because a scope can only narrow a selection."""
         try:
             data = zlib.decompressobj().decompress(base64.urlsafe_b64decode(text), _MAX_DECODED_BYTES)
-            jobs, descendants, last_death = json.loads(data)
+            jobs, descendants, last_death, doubtful = json.loads(data)
             by_state: Mapping[str, State] = {state: state for state in get_args(State)}
             return cls(
                 {(str(queue), by_state[state]): _sums(gaps) for queue, state, gaps in jobs},
                 set(_sums(descendants)),
                 units.integer(last_death, "time", 0, 2**63 - 2),
+                set(_sums(doubtful)),
             )
         except ValueError, TypeError, KeyError, RecursionError, zlib.error:
             raise ValueError("the confirmed plan cannot be read: go back and start again") from None

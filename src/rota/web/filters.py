@@ -25,7 +25,10 @@ def read_filters(form: Form) -> dict[str, Any]:
 
 
 def _assignments(fields: Iterable[tuple[str, str]], field: str) -> dict[str, TypedIn]:
-    pairs = [parse_assignment(value) for name, value in fields if name == field]
+    try:
+        pairs = [parse_assignment(value) for name, value in fields if name == field]
+    except ValueError as error:
+        raise ValueError(f"{field}: {error}") from None
     if len(values := dict(pairs)) < len(pairs):
         raise ValueError(f"each {field} can be given only once")
     return values

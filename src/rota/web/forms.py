@@ -13,7 +13,7 @@ from rota.model import rates
 from rota.utils import units, validation
 
 PLAN_FIELD = "plan"
-"""Has the encoded scope of the plan that the user has confirmed."""
+"""Has the `Confirmation` of the page that the user has submitted."""
 _MAX_FORM_BYTES = 65_536
 _MAX_PLAN_BYTES = 1_000_000
 
@@ -27,6 +27,10 @@ class Form:
     def without(self, *fields: str) -> Form:
         """Return a copy that lacks some fields. `set` also stands for `set.NAME`."""
         return Form((name, value) for name, value in self.fields if name.partition(".")[0] not in fields)
+
+    def plus(self, field: str, value: str) -> Form:
+        """Return a copy that has one more field."""
+        return Form([*self.fields, (field, value)])
 
     def get(self, field: str) -> str | None:
         """Read optional text."""

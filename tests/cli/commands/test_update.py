@@ -46,6 +46,11 @@ async def charge(order: int, currency: str, to: Address | None = None, copies: i
 def flow() -> str:
     return rota.current_job().step("pay", fail)
 
+@app.task(name="trip", queue="mail")
+def trip(city: str) -> None:
+    rota.current_job().step("book", str, city)
+    rota.current_job().receive(rota.Signal("code", str), timeout=3600)
+
 def fail():
     raise rota.Fail("declined")
 """
@@ -93,12 +98,76 @@ def test_encrypted_payload_never_gets_plain_text(make_shop: Any, with_app: Any, 
     job = make_shop(is_sealed=True).charge.enqueue(7, "EURO")
     stored = store.get_job(job.id)
 
-    assert cli("update", str(job.id), "--set", "currency=EUR").code == 2
+    for line in f"update {job.id} --set currency=EUR", f"update {job.id} --set sealed=EUR", "jobs --arg order=7":
+        result = cli(*line.split())
+        assert (result.code != 0, "--app" in result.err) == (True, True), line
     assert store.get_job(job.id) == stored
     assert with_app(f"update {job.id} --set currency=EUR").code == 0
 
     assert job.record().payload == {"order": 7, "currency": "EUR"}
     assert list(store.get_job(job.id).payload) == ["sealed"]
+
+
+def test_signal_is_never_stored_as_plain_text(make_shop: Any, with_app: Any, cli: Cli) -> None:
+    """Contract: P3."""
+    shop = make_shop(is_sealed=True)
+    job = shop.trip.enqueue("Rome")
+
+    result = cli("signal", str(job.id), "code", '"secret"', "--early", "--force")
+
+    assert (result.code, "--app" in result.err) == (2, True)
+    assert with_app(f'signal {job.id} code "secret" --early').code == 0
+
+
+def test_set_asks_about_a_workflow_that_has_finished_work(make_shop: Any, cli: Cli) -> None:
+    """Contract: Q17."""
+    shop = make_shop()
+    started = shop.trip.enqueue("Rom")
+    shop.app.drain()
+    waiting = shop.trip.enqueue("Rom")
+
+    def cities() -> list[str]:
+        return [job.record().payload["city"] for job in (started, waiting)]
+
+    single = cli("update", str(started.id), "--set", "city=Rome", "--yes")
+    assert (single.code, "finished steps" in single.err, "--force" in single.err) == (2, True, True)
+    assert "add --force" in cli.ok("update", "mail", "--set", "city=Rome", "--dry-run").out
+    bulk = cli.ok("update", "mail", "--set", "city=Rome", "--yes")
+    assert (f"Skipped job {started.id} (a workflow" in bulk.out, "--force" in bulk.err) == (True, True)
+    assert cli("update", str(started.id), str(waiting.id), "--set", "city=Rome").code != 0
+    assert cities() == ["Rom", "Rome"]
+
+    cli.ok("update", "mail", "--set", "city=Oslo", "--yes", "--force")
+    assert cities() == ["Oslo", "Oslo"]
+    cli.ok("update", str(started.id), "--priority", "1")
+
+
+def test_holder_of_a_key_moves_by_force_or_to_its_tasks_queue(make_shop: Any, with_app: Any, cli: Cli) -> None:
+    """Contract: Q18."""
+    job = make_shop().charge.using(unique_key="k").enqueue(7, "EUR")
+
+    for line in f"update {job.id} --move-to bulk --yes", "update mail --move-to bulk --yes":
+        result = with_app(line)
+        assert (result.code != 0, "--force" in result.err, job.record().queue) == (True, True, "mail")
+    cli.ok("update", "mail", "--move-to", "bulk", "--yes", "--force")
+    assert cli("update", str(job.id), "--move-to", "mail").code == 2
+
+    assert with_app("update bulk --move-to mail --yes").out == "Moved 1 job to queue 'mail'.\n"
+
+
+def test_redrive_retries_the_dead_jobs_that_it_has_changed(cli: Cli, store: rota.Store) -> None:
+    """Contract: Q17."""
+    queue = store.queue("mail")
+    first, second, pending = queue.enqueue_many([{"n": 1}] * 3)
+    for job in queue.claim_batch("worker", 2):
+        job.fail("broken")
+
+    named = cli.ok("update", "mail", str(first), "--set", "n=2", "--redrive")
+    cli.ok("update", "mail", "--set", "n=3", "--redrive", "--yes")
+
+    assert named.out == f"Updated job {first}. Requeued 1 dead job.\n"
+    assert {job.id: job.payload["n"] for job in queue.jobs("pending")} == {first: 2, second: 3, pending: 1}
+    assert cli("update", str(pending), "--set", "n=4", "--redrive").code != 0
 
 
 def test_one_unreadable_payload_stops_the_whole_change(cli: Cli, store: rota.Store) -> None:
@@ -143,6 +212,8 @@ def test_move_waits_for_a_queue_to_become_ordered(make_shop: Any, with_app: Any)
     [
         "update --priority 1",
         "update 1",
+        "update 1 --move-to bulk --redrive",
+        "update mail --state pending --priority 1 --redrive",
         "update mail --state done --priority 1",
         "update 1 --name send --priority 1",
         "redrive 1 --step pay",

@@ -114,7 +114,7 @@ def test_a_job_moves_with_the_record_of_its_mismatch(store, queue):
     """Contract: F11, Q18."""
     job_id, target = put_off(queue, MISMATCH_RECORD, unique_key="k"), store.queue("bulk")
 
-    assert queue.update([job_id], move_to="bulk").ids == [job_id]
+    assert queue.update([job_id], move_to="bulk", force=True).ids == [job_id]
 
     assert target.context.engine.checkpoint_values(job_id, [MISMATCH_RECORD]) == ["1"]
     assert target.enqueue("new", unique_key="k", on_conflict="replace") == job_id

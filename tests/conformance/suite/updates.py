@@ -16,6 +16,7 @@ from rota.model import rules
 from rota.model.checkpoints import STARTED, WAKE_HEADER
 from rota.model.rows import ClaimRequest, JobUpdate, NewBatch, NewJob, OutputRow, Settlement
 from rota.testing.clock import ManualClock
+from support.sealed import Sealed
 
 EVERY_JOB = JobFilter()
 
@@ -117,6 +118,24 @@ def test_update_never_replaces_a_payload_that_it_cannot_decode(store: Any, queue
     assert [queue.get_job(ids[0]).payload, secret.get_job(ids[1]).payload] == ["plain", {"card": 2}]
 
 
+def test_payload_of_a_codec_that_writes_json_needs_that_codec(store: Any, queue: Any) -> None:
+    """Contract: P3, Q17, Q19."""
+    secret = store.queue("mail", codec=Sealed())
+    job_id = secret.enqueue({"card": 1}, headers={"trace": "1"})
+
+    with pytest.raises(rota.PayloadError, match="custom codec"):
+        queue.update([job_id], payload={"sealed": "plain"})
+    with pytest.raises(rota.PayloadError, match="custom codec"):
+        queue.jobs(where=JobFilter(args={"card": 1}))
+    assert queue.update([job_id], priority=1).count == 1
+    assert secret.update(where=JobFilter(args={"card": 1}), payload={"card": 2}).count == 1
+
+    assert queue.jobs(where=JobFilter(headers={"rota-codec": ""})) == []
+    assert queue.get_job(job_id).headers == {"trace": "1"}
+    job = secret.claim_one()
+    assert (job.payload, job.headers) == ({"card": 2}, {"trace": "1"})
+
+
 def test_update_changes_only_the_payloads_of_a_transport(store: Any, transport: Any) -> None:
     """Contract: Q17, Q18."""
     transport.publish("a", {"n": 1})
@@ -140,7 +159,7 @@ def test_moved_job_keeps_its_id_history_key_and_output(store: Any, queue: Any, e
     handle.settle([Settlement(dead, "fail", error="broken"), Settlement(retry, "retry", 0, "flaky")])
     before = queue.jobs()
 
-    assert queue.update(where=EVERY_JOB, move_to="bulk").ids == ids
+    assert queue.update(where=EVERY_JOB, move_to="bulk", force=True).ids == ids
 
     assert target.jobs() == [replace(job, queue="bulk") for job in before]
     assert (queue.jobs(), queue.groups(), queue.find_key("dead"), queue.find_key("retry")) == ([], [], None, None)
@@ -168,6 +187,36 @@ def test_move_leaves_out_what_it_would_break(store: Any, queue: Any) -> None:
         "workflow": "a workflow",
         "held": "its unique key is held in queue 'bulk'",
     }
+
+
+def test_holder_of_a_key_moves_only_by_force(store: Any, queue: Any) -> None:
+    """Contract: Q18."""
+    freed, holder, rival = queue.enqueue_many([JobSpec(key, unique_key=key) for key in "abc"])
+    assert queue.claim_one().fail("broken")
+    store.queue("bulk").enqueue("other", unique_key="c")
+
+    result = queue.update(where=EVERY_JOB, move_to="bulk")
+
+    assert (result.ids, result.skipped[holder].split(",")[0]) == ([freed], "holds a unique key")
+    assert queue.enqueue("again", unique_key="b") == holder
+    forced = queue.update(where=EVERY_JOB, move_to="bulk", force=True)
+    assert (forced.ids, list(forced.skipped)) == ([holder], [rival])
+
+
+def test_paused_group_moves_only_into_a_pause(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Contract: Q18."""
+    target = store.queue("bulk")
+    here, both, lapsed, free = queue.enqueue_many([JobSpec(group, group=group, unique_key=group) for group in "hblf"])
+    for each, group, until in (queue, "h", None), (target, "h", 1010), (queue, "b", None), (target, "b", None):
+        each.pause(group, until=until)
+    queue.pause("l", until=1010)
+    clock.advance(10)
+
+    result = queue.update(where=EVERY_JOB, move_to="bulk", force=True)
+
+    assert result.ids == [both, lapsed, free]
+    assert result.skipped == {here: "its group is paused, but not in queue 'bulk'"}
+    assert sorted(drain(target)) == ["f", "l"]
 
 
 def test_ordered_group_moves_whole_or_not_at_all(store: Any) -> None:

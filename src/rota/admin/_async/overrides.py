@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from rota.admin._async import names
 from rota.admin._async.actions import Action
 from rota.admin.plans import Outcome, Plan, Refused, describe_place
 from rota.admin.selection import Scope
@@ -33,6 +34,8 @@ class ConfigureGroup(Action):
         validation.name(self.group, "group")
 
     async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
+        await names.check_queue(store, self.queue)
+        await names.check_group(store, self.group)
         try:
             await check_override(store.queue(self.queue).context, self.group, options.queue_options(**self.changes))
         except ValueError as error:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from rota import records
+from rota.admin._async import names
 from rota.admin._async.actions import Action
 from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_place
 from rota.admin.selection import Scope
@@ -47,6 +48,8 @@ class Pause(_PauseAction):
     replace: bool = False
 
     async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
+        await names.check_queue(store, self.queue)
+        await names.check_group(store, self.group)
         place = describe_place(self.queue, self.group)
         plan = Plan(summary=f"pause {place}")
         if earlier := await self._earlier_pause(store):
@@ -132,6 +135,7 @@ class Configure(Action):
     declared: Collection[str] = ()
 
     async def plan(self, store: AsyncStore, confirmed: Scope | None = None) -> Plan:
+        await names.check_queue(store, self.queue)
         limits = set(self.changes.get("limits") or ())
         if limits and (unknown := limits - {limit.name for limit in await store.limits()}):
             define = Command("limit", min(unknown), max_running=10)

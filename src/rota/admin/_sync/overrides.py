@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from rota.admin._sync import names
 from rota.admin._sync.actions import Action
 from rota.admin.plans import Outcome, Plan, Refused, describe_place
 from rota.admin.selection import Scope
@@ -34,6 +35,8 @@ class ConfigureGroup(Action):
         validation.name(self.group, "group")
 
     def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        names.check_queue(store, self.queue)
+        names.check_group(store, self.group)
         try:
             check_override(store.queue(self.queue).context, self.group, options.queue_options(**self.changes))
         except ValueError as error:

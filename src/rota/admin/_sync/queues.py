@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from rota import records
+from rota.admin._sync import names
 from rota.admin._sync.actions import Action
 from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_place
 from rota.admin.selection import Scope
@@ -48,6 +49,8 @@ class Pause(_PauseAction):
     replace: bool = False
 
     def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        names.check_queue(store, self.queue)
+        names.check_group(store, self.group)
         place = describe_place(self.queue, self.group)
         plan = Plan(summary=f"pause {place}")
         if earlier := self._earlier_pause(store):
@@ -133,6 +136,7 @@ class Configure(Action):
     declared: Collection[str] = ()
 
     def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        names.check_queue(store, self.queue)
         limits = set(self.changes.get("limits") or ())
         if limits and (unknown := limits - {limit.name for limit in store.limits()}):
             define = Command("limit", min(unknown), max_running=10)

@@ -1,0 +1,53 @@
+"""What `--arg` and `--set` learn from the app about its tasks' parameters."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from rota.cli import apps, output
+from rota.cli.errors import CommandError
+from rota.client.selection import PayloadReader
+from rota.model.rows import JobRow
+from rota.serialization.arguments import MISSING, Signature, find_argument
+
+if TYPE_CHECKING:
+    from rota.tasks.registry import Registry
+
+
+class ArgumentReader(PayloadReader):
+    """Matches `--arg` with the tasks of an app, which it imports on first use, and says when it had to do without."""
+
+    def __init__(self, app: str | None) -> None:
+        super().__init__(self._find_in_app)
+        self._app = app
+        self._has_warned = False
+
+    @cached_property
+    def _registry(self) -> Registry | None:
+        if self._app is None:
+            return None
+        app = apps.load_app(self._app)
+        try:
+            apps.import_tasks(app, self._app)
+        except CommandError as error:  # A broken deployment is when operators need to find its jobs.
+            output.warn(f"{error}, so some default values are unknown.")
+        return apps.registry(app)
+
+    def _find_in_app(self, name: str | None) -> Signature | None:
+        task = self._registry and self._registry.find(name)
+        return task.signature if task else None
+
+    def has_arguments(self, job: JobRow, payload: Any, wanted: Mapping[str, Any]) -> bool:
+        if super().has_arguments(job, payload, wanted):
+            return True
+        if not self._has_warned and job.name and isinstance(payload, dict) and not self.find_signature(job.name):
+            stored = {name: value for name, value in wanted.items() if find_argument(payload, name) is not MISSING}
+            if len(stored) < len(wanted) and super().has_arguments(job, payload, stored):
+                self._has_warned = True
+                output.warn(
+                    f"--arg skipped the jobs that lack {min(wanted.keys() - stored)!r}, such as job {job.id}. To match "
+                    "its default value too, pass an --app that has their task."
+                )
+        return False
