@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+from dataclasses import dataclass
 from typing import Any
 
 import pytest
@@ -12,6 +13,11 @@ import rota.web
 from support.envelopes import envelope
 
 from .conftest import Client
+
+
+@dataclass
+class User:
+    role: str = "guest"
 
 
 @pytest.mark.parametrize("queue", ["mail", ""])
@@ -62,16 +68,17 @@ def test_argument_matches_a_default_unless_it_is_redacted(store: rota.Store) -> 
     app = rota.App(store)
 
     @app.task
-    def send(currency: str = "EUR", pin: int = 0, **extra: str) -> None: ...
+    def send(user: User, currency: str = "EUR", pin: int = 0, **extra: str) -> None: ...
 
-    ids = [send.enqueue().id, send.enqueue("USD", 7, token="secret").id]
+    ids = [send.enqueue(User()).id, send.enqueue(User("admin"), "USD", 7, token="secret").id]
 
     def find(assignment: str, **options: Any) -> list[int]:
         client = Client(rota.web.app(app, authorize=lambda request, action: True, **options))
         return client.job_ids(f"/jobs?arg={assignment}")
 
     def hide(job: Any) -> Any:
-        return job.payload | {"pin": "***", "extra": {}}
+        return job.payload | {"user": {}, "pin": 1, "extra": {}}
 
     assert [find("currency=EUR"), find("pin=0"), find("token=secret")] == [ids[:1], ids[:1], ids[1:]]
     assert [find(each, redact=hide) for each in ("currency=EUR", "pin=0", "token=secret")] == [ids[:1], [], []]
+    assert find("user.role=guest", redact=hide) == []

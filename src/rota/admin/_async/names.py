@@ -9,6 +9,7 @@ from __future__ import annotations
 from rota.admin.plans import Refused
 from rota.client._async import runtime
 from rota.client.stores import AsyncStore
+from rota.utils.validation import is_padded
 
 
 async def check_queue(store: AsyncStore, name: str) -> None:
@@ -28,11 +29,6 @@ async def check_group(store: AsyncStore, name: str | None) -> None:
         if state.group_pause or has_override or await queue.jobs(group=name, limit=1):
             return
     raise refusal("group", name)
-
-
-def is_padded(name: str) -> bool:
-    """Return whether a name starts or ends with a character that cannot be seen."""
-    return any(edge.isspace() or not edge.isprintable() for edge in name[:1] + name[-1:])
 
 
 def refusal(kind: str, name: str) -> Refused:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from rota.admin.plans import Refused
 from rota.client._sync import runtime
 from rota.client.stores import Store
+from rota.utils.validation import is_padded
 
 
 def check_queue(store: Store, name: str) -> None:
@@ -29,11 +30,6 @@ def check_group(store: Store, name: str | None) -> None:
         if state.group_pause or has_override or queue.jobs(group=name, limit=1):
             return
     raise refusal("group", name)
-
-
-def is_padded(name: str) -> bool:
-    """Return whether a name starts or ends with a character that cannot be seen."""
-    return any(edge.isspace() or not edge.isprintable() for edge in name[:1] + name[-1:])
 
 
 def refusal(kind: str, name: str) -> Refused:
