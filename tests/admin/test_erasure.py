@@ -161,15 +161,17 @@ def test_running_jobs_and_names_outside_the_group_are_reported(store: rota.Store
 
     result = store.erase_group("acme")
 
-    assert (result.ids, result.remaining, result.schedules) == ([abandoned], [running], ["declared"])
-    for sentence, text in zip(
-        result.left, ["1 job still", "'declared'", "it: 'acme:daily'", "'import-acme'"], strict=False
-    ):
+    assert (result.ids, result.remaining, result.schedules) == ([abandoned, running], [running], ["declared"])
+    expected = ["1 deleted job", "pause", "'declared'", "it: 'acme:daily'", "'import-acme'", "audit log", "backups"]
+    for sentence, text in zip(result.left, expected, strict=True):
         assert text in sentence
     assert "acmeplus" not in str(result.left)
-    assert queue.find_key("key") == running
-    assert job.retry("failed")
-    assert store.erase_group("acme").ids == [running]
+    assert queue.find_key("key") is None
+    assert not job.retry("failed")
+    late = queue.enqueue(7, group="acme")
+    assert queue.explain(late).kind == "group_paused"
+    result = store.erase_group("acme")
+    assert (result.ids, result.remaining, queue.groups(paused=True)) == ([late], [], [])
 
 
 @pytest.mark.parametrize("engine", ["memory"])
