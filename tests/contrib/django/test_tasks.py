@@ -200,6 +200,15 @@ def test_queues(site: Project) -> None:
         site.jobs.mail.using(queue_name="other")
 
 
+def test_a_result_follows_its_job_to_another_of_the_backends_queues(site: Project) -> None:
+    result = site.jobs.add.enqueue(2, 5)
+    (job,) = site.store.queue("default").jobs()
+    site.store.queue("default").update([job.id], move_to="mails")
+    site.drain()
+    result.refresh()
+    assert result.return_value == 7
+
+
 @pytest.mark.parametrize("id", ["", "1", "1-", "-x", "x-1", "99999999999999999999-a", "1-wrong", "١-a", None])
 def test_an_unknown_id_has_no_result(site: Project, id: Any) -> None:
     site.jobs.add.enqueue(1)

@@ -208,3 +208,25 @@ def test_waits_gather_and_parallel_are_refused_too(site: Project, subject: str) 
     site.drain(advance=True)
     result.get(wait=0)
     assert site.notes() == ["kept"]
+
+
+@pytest.mark.parametrize("is_separate", [False, True])
+def test_a_block_signals_and_cancels_jobs_in_another_queue(make: Callable[..., Project], is_separate: bool) -> None:
+    """Contract: Q16."""
+    site, paid = make(url="memory://") if is_separate else make(), rota.Signal("paid", bool)
+
+    @site.app.task(name="order")
+    def order() -> bool | None:
+        return rota.current_job().receive(paid, timeout=60)
+
+    routed = order.using(queue="mails")
+    ids = [routed.enqueue().id, routed.enqueue().id]
+    with atomic(site):
+        ids += [] if is_separate else [routed.enqueue().id, routed.enqueue().id]
+        for first, second in zip(ids[::2], ids[1::2], strict=True):
+            order.get_result(first).send(paid, True)
+            async_to_sync(order.get_result(second).acancel)()
+    site.drain()
+
+    assert all(order.get_result(job_id).get(0) for job_id in ids[::2])
+    assert not any(map(site.store.get_job, ids[1::2]))

@@ -59,7 +59,7 @@ def test_an_offer_that_is_confirmed_in_time_survives_a_backlog(load: Load, capsy
         saga.app.drain()
         result.send(saga.confirmed, True)
         jobs.clock.advance(900)
-        saga.cancel_offer(result.id, "default")
+        saga.cancel_offer(result.id)
         run_to_the_end(saga.app, jobs)
 
     assert capsys.readouterr().out == ""

@@ -38,7 +38,7 @@ def test_a_timer_reaches_a_workflow_in_another_queue(load: Load, capsys: pytest.
     recipe = load_pattern(load, "def trial(", app=rota.App())
     recipe.app.queue("urgent")
     with recipe.app.testing() as jobs:
-        recipe.set_timer(recipe.trial.using(queue="urgent").enqueue().id, "urgent", days=1)
+        recipe.set_timer(recipe.trial.using(queue="urgent").enqueue().id, days=1)
         jobs.clock.advance(DAY)
         recipe.app.drain()
 
