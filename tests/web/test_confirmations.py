@@ -139,6 +139,14 @@ def test_bulk_move_takes_the_holders_of_keys_only_with_the_checkbox(
     assert len(store.queue("bulk").jobs()) == moved
 
 
+def test_plan_that_needs_the_checkbox_for_every_job_names_an_unused_queue(store: rota.Store, client: Client) -> None:
+    store.queue("mail").enqueue({}, unique_key="k")
+
+    plan = client.save(edit(client, all=1, state="pending"), move_to="blk")
+
+    assert ("Queue 'blk' is unused" in visible_text(plan.text), CHECKBOX in plan.text) == (True, True)
+
+
 def test_holder_of_a_key_follows_its_task_without_a_doubt(store: rota.Store, app: rota.App) -> None:
     """Contract: Q18."""
     job = app.task(name="send", queue="bulk")(lambda: None).using(queue="mail", unique_key="k").enqueue()

@@ -24,8 +24,8 @@ class User:
 @pytest.mark.parametrize(
     ("filters", "message"),
     [
-        ({"arg": "order"}, "arg: expected NAME=VALUE"),
-        ({"header": "order"}, "header: expected NAME=VALUE"),
+        ({"arg": "order"}, "argument, expected NAME=VALUE"),
+        ({"header": "order"}, "header, expected NAME=VALUE"),
         ({"arg": ["a=1", "a=2"]}, "each arg can be given only once"),
         ({"from": "yesterday"}, "from must be a time"),
         ({"key": "k" * 300}, "key must have at most 255 characters"),

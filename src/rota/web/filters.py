@@ -28,7 +28,7 @@ def _assignments(fields: Iterable[tuple[str, str]], field: str) -> dict[str, Typ
     try:
         pairs = [parse_assignment(value) for name, value in fields if name == field]
     except ValueError as error:
-        raise ValueError(f"{field}: {error}") from None
+        raise ValueError(f"for the {'argument' if field == 'arg' else field}, {error}") from None
     if len(values := dict(pairs)) < len(pairs):
         raise ValueError(f"each {field} can be given only once")
     return values
