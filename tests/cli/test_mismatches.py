@@ -37,7 +37,7 @@ def stuck(url, store):
         (newer, first), (app, order) = make_app(ahead, FineQuote, 5.5), make_app(ahead, Quote, 6)
         result = order.get_result(first.enqueue().id)
         newer.drain()
-        result.send(rota.Signal("go", bool), True)
+        ahead.queue("default").run_now(result.id)
         app.drain(raises=False)
         yield app, result
 
@@ -58,6 +58,7 @@ def test_redrive_repairs_it(cli, stuck, options, cents):
 
     cli.ok("redrive", str(result.id), *options, "--yes")
 
+    result.send(rota.Signal("go", bool), True)
     app.drain()
     assert result.get(0) == cents
 

@@ -139,7 +139,7 @@ def test_a_cancelled_saga_refunds_once_an_operator_supplies_its_value(rollout):
 @pytest.mark.parametrize("source", ["step", "gather"])
 def test_a_value_that_will_never_fit_is_computed_again(rollout, source):
     start_saga(rollout, source)
-    rollout.queue.signal(rollout.id, "go", True)
+    rollout.queue.run_now(rollout.id)
     rollout.run(int)
     (remedy,) = [remedy for remedy in rollout.queue.explain(rollout.id).remedies if remedy.method == "redrive"]
 
@@ -147,7 +147,19 @@ def test_a_value_that_will_never_fit_is_computed_again(rollout, source):
     assert rollout.queue.redrive([remedy.job], from_step=remedy.name).ids == [rollout.id]
 
     assert rollout.queue.explain(rollout.id).claimable
+    rollout.queue.signal(rollout.id, "go", True)
     assert (rollout.run(int), rollout.job.result, rollout.effects) == ("done", 1, ["charge"] * 2)
+
+
+def test_explain_offers_no_repair_that_would_reuse_a_signal(rollout):
+    start_saga(rollout, "step")
+    rollout.queue.signal(rollout.id, "go", True)
+    rollout.run(int)
+
+    explanation = rollout.queue.explain(rollout.id)
+
+    assert [remedy.method for remedy in explanation.remedies if remedy.method] == ["run_now", "record_step"]
+    assert "the value of signal 'go' would be used again" in explanation.advice
 
 
 def test_an_operators_value_that_does_not_fit_fails_the_job_and_can_be_corrected(rollout):
@@ -255,7 +267,7 @@ def test_a_step_that_an_operator_has_supplied_keeps_its_place_in_the_timeline(ro
 
     rollout.start(define, str)
     rollout.queue.signal(rollout.id, "go", True)
-    for repair in {"step": "charge", "value": 7}, {"from_step": "label"}:
+    for repair in {"step": "charge", "value": 7}, {"from_step": "label", "force": True}:
         rollout.run(int)
         assert rollout.queue.redrive([rollout.id], **repair).ids == [rollout.id]
 

@@ -98,9 +98,8 @@ def test_from_step_repeats_everything_later_except_signals(shop: Shop) -> None:
         shop.app.drain(raises=False)
         shop.clock.advance(10)
     shop.broken = set()
-    for name, problem in ("approved", "keeps its value"), ("rendre", "but it has step 'zero', step 'render'"):
-        with pytest.raises(ValueError, match=problem):
-            shop.queue.redrive([result.id], from_step=name)
+    with pytest.raises(ValueError, match="but it has step 'zero', step 'render'"):
+        shop.queue.redrive([result.id], from_step="rendre")
 
     shop.queue.redrive([result.id], from_step="render")
 
@@ -130,7 +129,6 @@ def test_stored_failure_is_only_undone_from_its_step(shop: Shop, kind: str) -> N
     shop.app.drain(raises=False)
     assert (result.record().state, shop.calls) == ("dead", {"pages": 1, "refund": 1})
     assert shop.queue.explain(result.id).advice.endswith(f"redrive([{result.id}], from_step='pages')")
-    assert "If the workflow has undone earlier steps" in shop.queue.explain(result.id).advice
 
     shop.queue.redrive([result.id], from_step="pages")
 

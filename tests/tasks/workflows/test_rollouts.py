@@ -183,7 +183,7 @@ class Rollout:
 
     def move(self, label, job, queue, job_id):
         self.queues[label] = "other" if queue.name == "default" else "default"
-        assert queue.update([job_id], move_to=self.queues[label]).ids == [job_id]
+        assert queue.update([job_id], move_to=self.queues[label], force=True).ids == [job_id]
 
     def replace(self, label, job, queue, job_id):
         job.argument, job.is_edited = 5, True
@@ -196,7 +196,7 @@ class Rollout:
         self._make_ready(job)
 
     def rewind(self, label, job, queue, job_id):
-        assert queue.redrive([job_id], from_step=job.wait.call.name).ids == [job_id]
+        assert queue.redrive([job_id], from_step=job.wait.call.name, force=True).ids == [job_id]
         for call in job.calls_from(job.wait.call):
             if call.kind != "signal" or call not in job.values:
                 job.values.pop(call, None)
