@@ -7,7 +7,7 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
-from support.workflows import start_reminder, start_review, start_sagas
+from support.workflows import refuse, start_polling, start_reminder, start_review, start_sagas
 
 from .conftest import Client
 
@@ -164,3 +164,35 @@ def test_only_a_signal_that_does_not_fit_can_be_replaced(client: Client, store: 
     page = client.text(f"/jobs/{order}")
 
     assert ("Replace value" in page, "Mark as done" in page) == (True, False)
+
+
+def test_every_step_of_a_long_timeline_can_be_reached(client: Client, store: rota.Store) -> None:
+    app = rota.App(store)
+
+    @app.task
+    def long() -> None:
+        for number in range(450):
+            rota.current_job().step(f"n{number}", int if number < 449 else refuse)
+
+    def repairs(url: str) -> list[int]:
+        return [int(number) for number in re.findall(r"from_step=step%3An(\d+)", client.get(url).text)]
+
+    urls = [f"/jobs/{long.enqueue().id}"]
+    app.drain(raises=False)
+    while earlier := client.link(urls[0], "Earlier steps"):
+        urls.insert(0, earlier)
+
+    assert [number for url in urls for number in repairs(url)] == list(range(450))
+    assert "Steps 1 to 50 of 450" in client.text(urls[0])
+    later = [client.link(url, "Later steps") for url in urls]
+    assert [url and repairs(url) for url in later] == [*map(repairs, urls[1:]), None]
+
+
+def test_the_wait_of_a_loop_can_be_ended(client: Client, store: rota.Store) -> None:
+    app, result, rounds = start_polling(store)
+
+    client.save(client.get(client.link(f"/jobs/{result.id}", "End wait")))
+
+    assert "End wait" not in client.text(f"/jobs/{result.id}")
+    app.drain()
+    assert rounds == [0, 1]

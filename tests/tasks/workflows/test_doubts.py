@@ -208,10 +208,8 @@ def test_child_whose_cleanup_is_to_come_is_a_doubt(shop, broken, is_doubt):
 def test_steps_without_facts_are_a_doubt_if_others_follow(shop):
     result = shop.kill(lambda: [shop.step(name) for name in ("fetch", "render", "archive", "send")], "send")
     engine = shop.queue.context.engine
-    rows = [row for row in engine.checkpoints([result.id], "step:")]
-    engine.repair(
-        engine.get(result.id), {row.name: split_digest(row.value)[1] for row in rows}
-    )  # As 0.2.0 stores them.
+    as_in_0_2_0 = {row.name: split_digest(row.value)[1] for row in engine.checkpoints([result.id], "step:")}
+    engine.repair(engine.get(result.id), as_in_0_2_0)
     shop.broken = {"send"}
     shop.app.drain(raises=False)
     shop.broken = set()
