@@ -113,3 +113,22 @@ def test_blocked_job_names_its_predecessor(store: Any) -> None:
 
     assert why(explanation) == (f"job {first} of its group comes first", None, 1060.0)
     assert explanation.jobs == (first,)
+
+
+def test_a_delay_that_outlasts_a_pause_decides_the_time(queue: Any) -> None:
+    late, soon = (queue.enqueue("x", delay=delay, group="acme") for delay in (7_200, 60))
+    queue.pause(until=1_600)
+
+    assert why(queue.explain(late)) == ("the queue is paused, and after that it is delayed", 1000.0, 8200.0)
+    assert [remedy.method for remedy in queue.explain(late).remedies] == ["resume", "run_now"]
+    assert why(queue.explain(soon)) == ("the queue is paused", 1000.0, 1600.0)
+
+
+def test_the_longest_pause_decides_the_time(queue: Any) -> None:
+    brief, endless = (queue.enqueue("x", group=group) for group in ("brief", "endless"))
+    queue.pause(until=1_600)
+    queue.pause("brief", until=2_000)
+    queue.pause("endless")
+
+    for job, until in (brief, 2000.0), (endless, None):
+        assert why(queue.explain(job)) == ("the queue is paused, and after that its group is paused", 1000.0, until)

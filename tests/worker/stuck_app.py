@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from functools import partial
 
 import rota
 
@@ -87,3 +88,35 @@ async def endless_on_loop(secret):
 @app.task(processes=True)
 def endless_in_process(secret):
     stuck_in_process(secret)
+
+
+def stuck_in_step(secret):
+    proceed.wait(60)
+
+
+def stuck_in_sibling(secret):
+    proceed.wait(60)
+
+
+async def stuck_in_async_step(secret):
+    await asyncio.sleep(60)
+
+
+def in_parallel(secret):
+    steps = {"a": stuck_in_step, "b": stuck_in_step, "c": stuck_in_sibling, "done": len}
+    rota.current_job().parallel({name: partial(step, secret) for name, step in steps.items()})
+
+
+@app.task
+def parallel_in_thread(secret):
+    in_parallel(secret)
+
+
+@app.task(processes=True)
+def parallel_in_process(secret):
+    in_parallel(secret)
+
+
+@app.task
+async def parallel_on_loop(secret):
+    await rota.current_job().aparallel({"a": partial(stuck_in_async_step, secret)})

@@ -1,5 +1,7 @@
 """Seeing where a job is stuck: in the error of its timeout, and in its worker's report."""
 
+import re
+
 import pytest
 
 from rota.worker import policy
@@ -58,3 +60,42 @@ def test_report_has_the_stacks_of_old_jobs(store, running, monkeypatch, name):
     monkeypatch.setattr(reporter, "STACKS_AFTER", 0)
     until(lambda: f"in stuck_{name}\n" in (reported()[job_id] or ""))
     assert SECRET not in reported()[job_id]
+
+
+@pytest.fixture
+def stacks(store, monkeypatch):
+    """Make workers report every job's stack at once, and return a function that reads them."""
+    monkeypatch.setattr(reporter, "INTERVAL", 0.02)
+    monkeypatch.setattr(reporter, "STACKS_AFTER", 0)
+    monkeypatch.setattr(process, "STACK_INTERVAL", 0.02)
+    return lambda: [job.stack or "" for worker in store.workers() for job in worker.running]
+
+
+@pytest.mark.parametrize(("room", "expected"), [(10_000, "in stuck_on_loop\n"), (0, "Left out")])
+def test_every_stuck_job_has_a_stack_or_the_reason_for_none(running, stacks, monkeypatch, room, expected):
+    """Contract: K4."""
+    monkeypatch.setattr(reporter, "MAX_STACK_CHARACTERS", room)
+    app.enqueue_many([stuck_app.endless_on_loop.item(SECRET)] * 25)
+    running(app, grace=0, concurrency=30)
+
+    until(lambda: sum(expected in stack for stack in stacks()) == 25)
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("in_thread", ["in_parallel", "stuck_in_step", "stuck_in_sibling"]),
+        ("on_loop", ["stuck_in_async_step"]),
+        pytest.param("in_process", ["in_parallel", "stuck_in_step", "stuck_in_sibling"], marks=pytest.mark.long),
+    ],
+)
+def test_a_stack_goes_on_into_parallel_steps(running, stacks, name, expected):
+    """Contract: K4."""
+    getattr(stuck_app, f"parallel_{name}").enqueue(SECRET)
+    running(app, grace=0)
+
+    def functions():
+        return re.findall(r'stuck_app\.py", line \d+, in (\w+)', "".join(stacks()))
+
+    until(lambda: functions() == [f"parallel_{name}", *expected])
+    assert not re.search(f"{SECRET}|in join", "".join(stacks()))

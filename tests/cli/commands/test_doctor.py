@@ -14,7 +14,8 @@ from psycopg import sql
 
 import rota
 from rota.cli.commands import doctor
-from support.cli import Cli
+from support.cli import Cli, Result, Shell
+from support.dashboard import report
 from support.pooler import pooler
 from support.postgres import Server
 from support.wait import until
@@ -76,6 +77,24 @@ def test_text_output(
 
     text = cli.ok("doctor").out
     assert (text.count("Warning: "), "No problems found." in text) == (2, False)
+
+
+def test_a_queue_that_live_workers_cannot_serve(cli: Cli, store: rota.Store) -> None:
+    report(store, "mail", conflicts={"mail": "the limit 'smtp' does not exist"})
+
+    assert (
+        "workers cannot serve queue 'mail': the limit 'smtp' does not exist"
+        in (cli.ok("doctor", "--json").json["warnings"])
+    )
+
+
+def test_a_limit_that_the_app_uses_but_nobody_has_defined(shell: Shell, run_here: Callable[..., Result]) -> None:
+    (shell.directory / "shop.py").write_text("import rota\napp = rota.App()\napp.queue('mail', limits=['smtp'])\n")
+    run_here("migrate", "--app", "shop")
+
+    assert "shares the limit 'smtp', which does not exist" in run_here("doctor", "--json", "--app", "shop").out
+    assert run_here("limit", "smtp", "--max-running", "2", "--app", "shop").code == 0
+    assert "smtp" not in run_here("doctor", "--json", "--app", "shop").out
 
 
 @pytest.mark.parametrize("is_open", [False, True])

@@ -50,14 +50,19 @@ async def has_worker(queue: AsyncQueue, workers: Sequence[WorkerRecord], now: fl
 
 
 async def current_workers(store: AsyncStore) -> list[WorkerRecord]:
-    """List the workers with the jobs whose leases they hold now. Their own reports are up to ten seconds old."""
+    """List the workers with the jobs whose leases they hold now. Their own reports are up to ten seconds old.
+
+    A lost worker keeps its jobs after their leases have expired, until other workers claim them.
+    """
     workers, now = await store.workers(), store.session.engine.now()
     served = {name for worker in workers for name in worker.queues}
+    lost = {worker.id for worker in workers if worker.lost}
+    abandoned = {name for worker in workers if worker.lost for name in worker.queues}
     leases, unfinished = defaultdict[str | None, list[RunningJob]](list), set()
-    for name in [queue.name for queue in await store.overview() if queue.running and queue.name in served]:
+    for name in abandoned | {queue.name for queue in await store.overview() if queue.running and queue.name in served}:
         rows, cursor = await paging.sample(store.queue(name).context, RowFilter("processing"), _MAX_LEASES, None, False)
         for row in rows:
-            if (row.claim_expires_at or now) >= now:
+            if (row.claim_expires_at or now) >= now or row.worker_id in lost:
                 leases[row.worker_id].append(RunningJob(row.id, name, row.name, seconds(row.claimed_at or now)))
         if cursor is not None:
             unfinished.add(name)

@@ -27,6 +27,13 @@ async def check_obeyed(session: OpenStore, change: str) -> None:
         )
 
 
+async def find_conflict(session: OpenStore, queue: str) -> str | None:
+    """Return why a queue's live workers cannot store its options, unless one of them can and so serves it."""
+    reports = [json.loads(row.about) for row in await _live_workers(session)]
+    conflicts = [about.get("conflicts", {}).get(queue) for about in reports if queue in about["queues"]]
+    return conflicts[0] if conflicts and all(conflicts) else None
+
+
 async def store_pause(session: OpenStore) -> Pause | None:
     """Return the pause of the whole store, if it is in effect."""
     engine = session.engine

@@ -8,6 +8,7 @@ from starlette.exceptions import HTTPException
 
 from rota import AsyncStore
 from rota.admin._async.workers import has_worker
+from rota.client._async.fleet import find_conflict
 from rota.records import Group, Limit
 from rota.utils.formatting import format_count
 from rota.web.context import PAGE_SIZE, Context, Page
@@ -44,6 +45,7 @@ async def queue_detail(context: Context) -> Page:
         "stats": await store.queue(name).stats(),
         "limits": _describe_limits(await store.queue(name).options(), await store.limits()),
         "overrides": len(await store.queue(name).overrides()),
+        "conflict": await find_conflict(store.session, name),
         "has_worker": await has_worker(store.queue(name), await store.workers(), context.now),
         "series": Series(await store.metrics(name, minutes=time_range.minutes), time_range, context.now),
         "tasks": await store.metric_totals(name, minutes=time_range.minutes, by_task=True),
