@@ -55,17 +55,19 @@ def test_batch_progress(client: Client, store: rota.Store) -> None:
     assert "Cancelled The callback will not run 3 jobs" in client.text("/batches")
 
 
-def test_schedule_shows_its_last_and_next_runs(client: Client, store: rota.Store, clock: ManualClock) -> None:
+def test_schedule_shows_its_last_and_next_runs(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock
+) -> None:
     store.schedules.put("digest", "0 7 * * *", JobSpec(1, queue="mails"), tz="Europe/Berlin")
-    assert "Never in 7.8h" in client.text("/schedules")
-    assert "2023-11-15 06:00:00 UTC · in 7.8h · Wed 07:00 CET" in client.text("/schedules/detail?name=digest")
+    assert "Never in 7.8h" in read("/schedules")
+    assert "2023-11-15 06:00:00 UTC · in 7.8h · Wed 07:00 CET" in read("/schedules/detail?name=digest")
     store.schedules.run_now("digest")
     store.queue("mails").claim_one().fail()
     clock.advance(180)
-    assert "Dead 3m ago" in client.text("/schedules")
+    assert "Dead 3m ago" in read("/schedules")
     store.schedules.run_now("digest")
     store.queue("mails").claim_one().ack()
-    assert "Done or deleted" in client.text("/schedules")
+    assert "Done or deleted" in read("/schedules")
 
 
 def test_workers(client: Client, store: rota.Store, clock: ManualClock) -> None:
@@ -182,6 +184,23 @@ def test_unrelated_audit_entries_do_not_change_a_last_run(
     for url in "/schedules", "/schedules/detail?name=digest":
         assert f"{status} 2m ago" in client.text(url)
     assert store.schedules.get("digest").last_fire_time is None
+
+
+def test_the_last_run_is_the_latest_of_either_kind(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock
+) -> None:
+    app = rota.App(store)
+    app.handler("default")(lambda job: None)
+    store.schedules.put("digest", 3_600, JobSpec(1))
+    for is_manual in False, True, False:
+        if is_manual:
+            store.schedules.run_now("digest")
+        else:
+            clock.set(store.schedules.get("digest").next_at)
+        assert app.drain() == 1
+        clock.advance(120)
+
+        assert "Done or deleted 2m ago" in read("/schedules")
 
 
 def test_a_last_run_is_found_in_another_queue(client: Client, store: rota.Store) -> None:
