@@ -11,12 +11,12 @@ from typing import Any
 import httpx2
 import pytest
 from starlette.testclient import TestClient
-from support.sealed import Sealed
 
 import rota
 import rota.web
 from rota.serialization.codecs import JSON
 from support.envelopes import envelope
+from support.sealed import Sealed
 from support.tab import Tab
 from support.valkey import Cluster
 
