@@ -18,8 +18,9 @@ pytestmark = pytest.mark.usefixtures("frequent_renewals")
 
 
 def wait_for_renewals(faults: Faults) -> None:
+    """A renewal that raced with the extension shortens it, and the next restores it. Calls count as they start."""
     calls = faults.calls["heartbeat"]
-    until(lambda: faults.calls["heartbeat"] >= calls + 2)
+    until(lambda: faults.calls["heartbeat"] >= calls + 3)
 
 
 def test_renewals_keep_an_extension_until_it_runs_out(

@@ -111,7 +111,7 @@ class Job(claims.ClaimedJob[T_co]):
     def heartbeat(self, extend: Duration | None = None, *, tx: Tx = None) -> bool:
         """Renew the job's lease and store its reported progress.
 
-        A worker's automatic renewals never move the deadline earlier.
+        A worker's automatic renewals keep a deadline that is later than theirs.
 
         Args:
             extend: Seconds from now until the lease expires. Defaults to the claim's visibility timeout.
