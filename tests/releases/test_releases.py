@@ -79,6 +79,8 @@ def transcript(release: str, url: str, *, populate: bool) -> list[str]:
     text = repr(exercise(release, url, populate=populate))
     if release in ("0.1.0", "0.2.0.dev3"):  # These did not record which worker a job had died with.
         text = re.sub(r"(, )?Failure\([^()]*error='worker lost'\)", "", text)
+    if release.startswith(("0.1.", "0.2.")):  # Nor where a step began. An error's number counts earlier checkpoints.
+        text = re.sub(r"'started:[^']*', |(?<='error:)\d+", "", text)
     ids = {int(id) for _, id in _ID.findall(text)}
     ranks = {str(id): str(rank) for rank, id in enumerate(sorted(ids))}
     return re.split(r", (?=\w+=)", _ID.sub(lambda match: match[1] + ranks[match[2]], text))

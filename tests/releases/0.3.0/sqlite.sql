@@ -38,7 +38,7 @@ CREATE TABLE rota_checkpoints (
 INSERT INTO "rota_checkpoints" VALUES(4,'workflow',1,1800000000000000,'');
 INSERT INTO "rota_checkpoints" VALUES(4,'signal:paid',1,1800000000000000,'"1.50"');
 INSERT INTO "rota_checkpoints" VALUES(1,'workflow',1,1800000000000000,'');
-INSERT INTO "rota_checkpoints" VALUES(1,'step:welcome',1,1800000000000000,'#arguments 98f03d7d3d32
+INSERT INTO "rota_checkpoints" VALUES(1,'step:welcome',1,1800000000000000,'#arguments 98f03d7d3d32:call=
 null');
 INSERT INTO "rota_checkpoints" VALUES(1,'deadline:sleep:trial',1,1800000000000000,'1801209600000000');
 INSERT INTO "rota_checkpoints" VALUES(1,'waiting',1,1800000000000000,'sleep:trial');
@@ -64,16 +64,17 @@ INSERT INTO "rota_checkpoints" VALUES(7,'workflow',1,1800000000000000,'');
 INSERT INTO "rota_checkpoints" VALUES(7,'loop:pages',1,1800000000000000,'["2", 1800432000000000]');
 INSERT INTO "rota_checkpoints" VALUES(7,'waiting',1,1800000000000000,'interval:pages');
 INSERT INTO "rota_checkpoints" VALUES(8,'workflow',1,1800000000000000,'');
-INSERT INTO "rota_checkpoints" VALUES(8,'error:1:step:charge',1,1800000000000000,'["Fail", "declined", ""]');
-INSERT INTO "rota_checkpoints" VALUES(8,'failed:step:charge',1,1800000000000000,'#arguments 62aad6739480
+INSERT INTO "rota_checkpoints" VALUES(8,'started:step:charge',1,1800000000000000,'["", false, false]');
+INSERT INTO "rota_checkpoints" VALUES(8,'error:2:step:charge',1,1800000000000000,'["Fail", "declined", ""]');
+INSERT INTO "rota_checkpoints" VALUES(8,'failed:step:charge',1,1800000000000000,'#arguments 62aad6739480:call=
 ["Fail", "declined", "  File shop.py\n"]');
 INSERT INTO "rota_checkpoints" VALUES(8,'deadline:sleep:wait',1,1800000000000000,'1800691200000000');
 INSERT INTO "rota_checkpoints" VALUES(8,'waiting',1,1800000000000000,'sleep:wait');
 INSERT INTO "rota_checkpoints" VALUES(9,'workflow',1,1800000000000000,'');
 INSERT INTO "rota_checkpoints" VALUES(9,'~output:0',1,1800000000000000,'[1,["Forty"],[]]');
-INSERT INTO "rota_checkpoints" VALUES(9,'step:first',1,1800000000000000,'#arguments 153d83b826e1
+INSERT INTO "rota_checkpoints" VALUES(9,'step:first',1,1800000000000000,'#arguments 153d83b826e1:call=
 null');
-INSERT INTO "rota_checkpoints" VALUES(9,'step:log',1,1800000000000000,'#arguments 6865dd899799
+INSERT INTO "rota_checkpoints" VALUES(9,'step:log',1,1800000000000000,'#arguments 6865dd899799:call=
 null');
 INSERT INTO "rota_checkpoints" VALUES(9,'deadline:sleep:think',1,1800000000000000,'1800432000000000');
 INSERT INTO "rota_checkpoints" VALUES(9,'~output:1',1,1800000000000000,'[1,[],["thinking"]]');
@@ -81,9 +82,9 @@ INSERT INTO "rota_checkpoints" VALUES(9,'~output',1,1800000000000000,'000000002 
 INSERT INTO "rota_checkpoints" VALUES(9,'waiting',1,1800000000000000,'sleep:think');
 INSERT INTO "rota_checkpoints" VALUES(11,'workflow',1,1800000000000000,'');
 INSERT INTO "rota_checkpoints" VALUES(11,'handler:step:look up',1,1800000000000000,'');
-INSERT INTO "rota_checkpoints" VALUES(11,'step:look up',1,1800000000000000,'#arguments 5a4f96fd9c47
+INSERT INTO "rota_checkpoints" VALUES(11,'step:look up',1,1800000000000000,'#arguments 5a4f96fd9c47:call=
 null');
-INSERT INTO "rota_checkpoints" VALUES(11,'step:book',1,1800000000000000,'#arguments 3fee5ca6baf9
+INSERT INTO "rota_checkpoints" VALUES(11,'step:book',1,1800000000000000,'#arguments 3fee5ca6baf9:call=
 null');
 INSERT INTO "rota_checkpoints" VALUES(11,'deadline:sleep:hold',1,1800000000000000,'1802592000000000');
 INSERT INTO "rota_checkpoints" VALUES(11,'until:sleep:hold',1,1800000000000000,'signal:paid');
@@ -91,9 +92,9 @@ INSERT INTO "rota_checkpoints" VALUES(12,'workflow',1,1800000000000000,'');
 INSERT INTO "rota_checkpoints" VALUES(12,'children:parts',1,1800000000000000,'[[["tasks", 28, 2]], ["number"], "5075758145c0cf3b", ["double", "double"]]');
 INSERT INTO "rota_checkpoints" VALUES(13,'workflow',1,1800000000000000,'');
 INSERT INTO "rota_checkpoints" VALUES(13,'handler:step:look up',1,1800000000000000,'');
-INSERT INTO "rota_checkpoints" VALUES(13,'step:look up',1,1800000000000000,'#arguments 01cccd98ae13
+INSERT INTO "rota_checkpoints" VALUES(13,'step:look up',1,1800000000000000,'#arguments 01cccd98ae13:call=
 null');
-INSERT INTO "rota_checkpoints" VALUES(13,'step:book',1,1800000000000000,'#arguments d201129a11ac
+INSERT INTO "rota_checkpoints" VALUES(13,'step:book',1,1800000000000000,'#arguments d201129a11ac:call=
 null');
 INSERT INTO "rota_checkpoints" VALUES(13,'deadline:sleep:hold',1,1800000000000000,'1802592000000000');
 INSERT INTO "rota_checkpoints" VALUES(13,'until:sleep:hold',1,1800000000000000,'signal:paid');
@@ -368,6 +369,7 @@ CREATE TABLE rota_pauses (
     reason TEXT,
     PRIMARY KEY (queue_id, group_name)
 ) WITHOUT ROWID;
+INSERT INTO "rota_pauses" VALUES(3,'schedule c15c2e281ec790d7 manual',1800000033000000,1834560033000000,'131 1800000033000000');
 INSERT INTO "rota_pauses" VALUES(6,'b',1800000033000000,NULL,'job 79 died: the step is wrong');
 INSERT INTO "rota_pauses" VALUES(6,'d',1800000033000000,1800007200000000,'asked by a customer');
 INSERT INTO "rota_pauses" VALUES(8,'',1800000033000000,1800003600000000,'until the release');

@@ -184,6 +184,17 @@ def test_shared_name_needs_its_kind(shop):
     assert finish(shop, result, from_step="sleep:cool") == ["cool1", "send2"]
 
 
+@pytest.mark.parametrize("from_step", [[], 5, ["charge", None]])
+def test_from_step_needs_names(shop, from_step):
+    refuses(shop, shop.kill(lambda: shop.step("charge"), "charge"), "a list of names, got", from_step=from_step)
+
+
+def test_longest_name_takes_a_kind(shop):
+    name = "n" * 255
+
+    assert finish(shop, shop.kill(lambda: shop.step(name), name), from_step=f"step:{name}") == f"{name}2"
+
+
 @pytest.mark.parametrize(
     ("broken", "is_doubt"), [({"pay"}, False), ({"pay", "undo room"}, True), ({"between"}, True), (set(), True)]
 )

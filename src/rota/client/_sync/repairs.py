@@ -21,6 +21,7 @@ from rota.records import RedriveResult
 from rota.serialization.codecs import to_text
 from rota.utils import validation
 from rota.utils.formatting import pluralize
+from rota.utils.quoting import excerpt
 
 
 def plan_repair(
@@ -36,6 +37,9 @@ def plan_repair(
     """
     session = queue.session
     session.check_open()
+    names = from_steps if isinstance(from_steps, Sequence) else ()
+    if step is None and not (names and all(isinstance(name, str) for name in names)):
+        raise ValueError(f"from_step must be a step's name or a list of names, got {excerpt(from_steps)}")
     job = runtime.call(session.engine, queue.engine.get, job_id)
     if job is None or job.state not in ("pending", "dead"):
         return None
@@ -44,8 +48,7 @@ def plan_repair(
         return None
     stored = workflows.load(queue, job_id)
     if step is None:
-        names = [validation.name(name, "from_step") for name in from_steps or [""]]
-        return job, _rewind(queue, job, History(stored), names)
+        return job, _rewind(queue, job, History(stored), from_steps)
     try:
         # Checkpoints are encoded like the payload. If that is encrypted, its step must not be stored as plain text.
         if not isinstance(queue.arguments(job), dict) and job.name and session.codec is None:

@@ -15,12 +15,12 @@ from rota.web.forms import Form
 def repair(context: Context, form: Form) -> ActionForm:
     queue, id = form.name("queue"), job_id(form.integer("id"))
     force = bool(form.get("force")) or None
-    if form.get("from_step"):
+    if from_step := form.get("from_step"):
         return ActionForm(
-            action=RepairWorkflow(queue, id, from_steps=[form.name("from_step")]),
+            action=RepairWorkflow(queue, id, from_steps=[from_step]),
             button="Run again",
             description="The workflow forgets these steps and is redriven. Any others keep their values.",
-            command=Command("redrive", queue, id, from_step=form.name("from_step"), force=force),
+            command=Command("redrive", queue, id, from_step=from_step, force=force),
             home=job_list(form),
         )
     step, value = form.name("step"), form.get("value")
