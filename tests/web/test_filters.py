@@ -63,6 +63,16 @@ def test_group_alone_is_a_filter(store: rota.Store, client: Client) -> None:
     assert client.link(f"{page}pending", "Cancel matching")
 
 
+def test_dashboard_without_the_task_says_what_an_argument_skips(store: rota.Store, client: Client) -> None:
+    """Contract: Q19."""
+    store.queue("mail").enqueue({"currency": "EUR"}, name="send")
+    job_id = store.queue("mail").enqueue({}, name="send")
+    page = "/jobs?queue=mail&state=pending&arg=currency=EUR"
+
+    for url in page, client.link(page, "Cancel matching"):
+        assert f"leaves out the jobs that lack 'currency', such as job {job_id}" in client.text(url)
+
+
 def test_argument_matches_a_default_unless_it_is_redacted(store: rota.Store) -> None:
     """Contract: Q19."""
     app = rota.App(store)

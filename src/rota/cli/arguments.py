@@ -10,7 +10,7 @@ from rota.cli import apps, output
 from rota.cli.errors import CommandError
 from rota.client.selection import PayloadReader
 from rota.model.rows import JobRow
-from rota.serialization.arguments import MISSING, Signature, find_argument
+from rota.serialization.arguments import Signature
 
 if TYPE_CHECKING:
     from rota.tasks.registry import Registry
@@ -22,7 +22,6 @@ class ArgumentReader(PayloadReader):
     def __init__(self, app: str | None) -> None:
         super().__init__(self._find_in_app)
         self._app = app
-        self._has_warned = False
 
     @cached_property
     def _registry(self) -> Registry | None:
@@ -40,14 +39,7 @@ class ArgumentReader(PayloadReader):
         return task.signature if task else None
 
     def has_arguments(self, job: JobRow, payload: Any, wanted: Mapping[str, Any]) -> bool:
-        if super().has_arguments(job, payload, wanted):
-            return True
-        if not self._has_warned and job.name and isinstance(payload, dict) and not self.find_signature(job.name):
-            stored = {name: value for name, value in wanted.items() if find_argument(payload, name) is not MISSING}
-            if len(stored) < len(wanted) and super().has_arguments(job, payload, stored):
-                self._has_warned = True
-                output.warn(
-                    f"--arg skipped the jobs that lack {min(wanted.keys() - stored)!r}, such as job {job.id}. To match "
-                    "its default value too, pass an --app that has their task."
-                )
-        return False
+        earlier, is_match = self.skipped, super().has_arguments(job, payload, wanted)
+        if self.skipped != earlier:
+            output.warn(f"--arg skipped {self.skipped}. To match a default value, pass an --app that has their task.")
+        return is_match

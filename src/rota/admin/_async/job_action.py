@@ -148,6 +148,8 @@ class JobAction(Action):
                 "members to succeed is cancelled."
             )
         plan.notes += describe_reasons("This leaves out", plan.left_out)
+        if skipped := self.selection.reader.skipped:
+            plan.notes.append(f"This leaves out {skipped}, because their task's defaults are unknown.")
         if not plan.count:
             plan.no_effect = "This would change no job." if self.selection.ids else self._no_match
 
