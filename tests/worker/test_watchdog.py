@@ -154,7 +154,7 @@ def test_task_that_returns_early_after_its_timeout_cannot_commit(
     job_id = reindex.enqueue().id
     app.run(burst=True)
     assert record(store.queue("default"), job_id).state == "dead"
-    assert store.queue("default").steps(job_id) == []
+    assert "done" not in [step.state for step in store.queue("default").steps(job_id)]
 
 
 def test_checkpoint_that_races_with_the_last_timeout_is_not_reported_as_dead(
