@@ -308,3 +308,24 @@ def test_frozen_primary_is_replaced_by_its_replica() -> None:
             assert replica.execute("CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
             until(lambda: not engine.unreachable_shards())
             assert sorted(job.id for job in queue.claim_batch("worker", 100)) == sorted(ids)
+
+
+@pytest.mark.long
+def test_result_of_a_job_in_another_queue_needs_no_shard(
+    cluster: Cluster, victim: ClusterServer, lost: set[int]
+) -> None:
+    """Contract: Q16."""
+    with rota.open(cluster.url()) as store:
+        store.queue("imports", partitions=16).enqueue(1)
+        task = rota.App(store).task(name="mail")(lambda: None)
+        gone, moved = task.enqueue(), task.enqueue()
+        store.queue().cancel(gone.id)
+        store.queue().update([moved.id], move_to="bulk")
+        assert lost
+
+        with down(victim):
+            assert (gone.record(), asyncio.run(gone.arecord()), gone.cancel()) == (None, None, False)
+            assert moved.cancel()
+            # An ID alone may be that of a job which was routed to the shard.
+            with pytest.raises(rota.EngineUnavailable):
+                task.get_result(gone.id).cancel()

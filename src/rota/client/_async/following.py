@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 
 from rota.client._async import cancellation, runtime, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.client.open_store import OpenStore
 from rota.client.trail import Trail
 from rota.client.transactions import Tx
+from rota.engines.base.shards import partial_reads
 from rota.model import rules
 from rota.model.rows import JobRow
 from rota.serialization.codecs import to_text
@@ -20,10 +22,11 @@ async def follow(session: OpenStore, trail: Trail, job_id: int, missed: str, tx:
     """Look for a job that is not in the queue `missed`. If it is found, point the trail there and return True."""
     if trail.is_pinned:
         return False
-    found = await _search(session, trail, job_id, missed)
+    # Only a move takes an enqueued job elsewhere, and partitions rule that out. So their shards need not be up, and a
+    # match there is another job with the same ID, because they number their jobs by themselves.
+    with partial_reads() if trail.is_trusted else nullcontext():
+        found = await _search(session, trail, job_id, missed)
     if trail.is_trusted:
-        # Only a move takes such a job elsewhere, and partitions rule that out. They number their jobs by themselves,
-        # so a match would be another job with the same ID.
         found = [name for name in found if not await _has_partitions(session, missed, name)]
     elif not found and tx is not None:
         # A search sees only what is committed, but the transaction may have enqueued the job itself.
