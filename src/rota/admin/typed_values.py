@@ -48,9 +48,13 @@ def _has_float(value: Any) -> bool:
 
 
 def _restore(value: Any, digits: Any, received: Any) -> Any:
+    if getattr(received, "__pydantic_root_model__", False):
+        received = received.root
     if isinstance(value, dict):
         if isinstance(received, Mapping):
-            received = {str(key): member for key, member in received.items()}
+            by_text = {str(key): member for key, member in received.items()}
+            # Keys such as enums are not spelled as they were typed, but they keep their order.
+            received = dict(zip(value, received.values(), strict=False)) | by_text
         return {key: _restore(value[key], digits[key], find_argument(received, key)) for key in value}
     if isinstance(value, list) and isinstance(received, Collection) and received:
         items = list(received)  # A set may have fewer, but they all have one type.

@@ -1,4 +1,4 @@
-"""What `--arg` and `--set` learn from the app about its tasks' parameters."""
+"""What `--arg` and `--set` learn from the app about its tasks' parameters and its handlers' codecs."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from rota.cli import apps, output
 from rota.cli.errors import CommandError
+from rota.client.bound_queue import BoundQueue
 from rota.client.selection import PayloadReader
 from rota.model.rows import JobRow
 from rota.serialization.arguments import Signature
@@ -22,6 +23,7 @@ class ArgumentReader(PayloadReader):
     def __init__(self, app: str | None) -> None:
         super().__init__(self._find_in_app)
         self._app = app
+        self._handled: dict[str, BoundQueue] = {}
 
     @cached_property
     def _registry(self) -> Registry | None:
@@ -37,6 +39,18 @@ class ArgumentReader(PayloadReader):
     def _find_in_app(self, name: str | None) -> Signature | None:
         task = self._registry and self._registry.find(name)
         return task.signature if task else None
+
+    def with_codec(self, queue: BoundQueue, job: JobRow) -> BoundQueue:
+        """Return a handle with the codec of the queue's handler, if the job needs one that the store lacks."""
+        if not queue.lacks_codec(job) or self._registry is None:
+            return queue
+        if queue.name not in self._handled:
+            codec = next((each.codec for each in self._registry.find_handlers(queue.name) if each.codec), None)
+            self._handled[queue.name] = BoundQueue(queue.session, queue.name, codec=codec)
+        return self._handled[queue.name]
+
+    def arguments(self, queue: BoundQueue, job: JobRow) -> Any:
+        return super().arguments(self.with_codec(queue, job), job)
 
     def has_arguments(self, job: JobRow, payload: Any, wanted: Mapping[str, Any]) -> bool:
         earlier, is_match = self.skipped, super().has_arguments(job, payload, wanted)

@@ -13,10 +13,12 @@ from typing import Any
 from uuid import UUID
 
 import pytest
+from pydantic import BaseModel, Field, RootModel
 
 import rota
 from rota.cli import main
 from support.cli import Cli, Result
+from support.sealed import Sealed
 
 DIGITS = "1.234567890123456789"
 ID = UUID("12345678-1234-5678-1234-56781234abcd")
@@ -27,6 +29,15 @@ UNSET = object()
 class Order:
     total: Decimal | None = None
     currency: str = "EUR"
+
+
+class Invoice(BaseModel):
+    version: str | float = "1.9"
+    net_total: Decimal | None = Field(None, alias="netTotal")
+
+
+class Price(RootModel[Decimal | None]):
+    pass
 
 
 class Speed(Enum):
@@ -79,6 +90,11 @@ def define(app: rota.App, annotation: Any, default: Any = UNSET) -> tuple[Any, l
         (Order, Order(), f'x={{"total": {DIGITS}}}', Order(Decimal(DIGITS)), True),
         (list[Decimal], [], "x=[1.10, 2]", [Decimal("1.10"), Decimal(2)], True),
         (dict[int, Decimal], {}, 'x={"1": 1.10}', {1: Decimal("1.10")}, True),
+        (dict[Speed, Decimal], {}, 'x={"fast": 1.10}', {Speed.FAST: Decimal("1.10")}, True),
+        (Invoice, Invoice(), "x.version=1.10", Invoice(version="1.10"), True),
+        (Invoice, Invoice(), f"x.netTotal={DIGITS}", Invoice(netTotal=Decimal(DIGITS)), True),
+        (Invoice, Invoice(), f'x={{"netTotal": {DIGITS}}}', Invoice(netTotal=Decimal(DIGITS)), True),
+        (Price, Price(None), f"x={DIGITS}", Price(Decimal(DIGITS)), True),
     ],
 )
 def test_value_arrives_as_it_was_typed(
@@ -185,3 +201,15 @@ def test_filter_finds_a_job_that_does_not_fit_its_task(app: rota.App, with_app: 
 
     assert [job["id"] for job in with_app("jobs", "--arg", "currency=EUR", "--json").json] == [job_id]
     assert with_app("jobs", "--arg", "currency=USD", "--json").json == []
+
+
+def test_app_supplies_the_codec_of_a_queues_handler(app: rota.App, with_app: Any, cli: Cli) -> None:
+    """Contract: P3."""
+    app.handler("events", codec=Sealed())(lambda job: None)
+    events = app.store.queue("events", codec=Sealed())
+    ids = [events.enqueue({"x": 1}), define(app, int)[0].enqueue(1).id]
+
+    assert cli("update", "--arg", "x=1", "--set", "x=2", "--yes").code == 2
+    assert with_app("update", "--arg", "x=1", "--set", "x=2", "--yes").code == 0
+
+    assert [events.get_job(ids[0]).payload, app.store.queue().get_job(ids[1]).payload] == [{"x": 2}] * 2
