@@ -55,5 +55,8 @@ class ArgumentReader(PayloadReader):
     def has_arguments(self, job: JobRow, payload: Any, wanted: Mapping[str, Any]) -> bool:
         earlier, is_match = self.skipped, super().has_arguments(job, payload, wanted)
         if self.skipped != earlier:
-            output.warn(f"--arg skipped {self.skipped}. To match a default value, pass an --app that has their task.")
+            advice = "To match a default value, pass an --app that has their task"
+            if self._app is not None:
+                advice = f"Its defaults are unknown, because {self._app} has no @app.task {job.name!r}"
+            output.warn(f"--arg skipped {self.skipped}. {advice}.")
         return is_match

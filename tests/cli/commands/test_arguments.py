@@ -191,6 +191,15 @@ def test_filter_without_the_app_says_what_it_skipped(app: rota.App, cli: Cli) ->
     assert cli.ok("cancel", "--arg", "x=EUR", "--yes").err.count("skipped the jobs that lack 'x'") == 1
 
 
+def test_filter_does_not_ask_for_the_app_that_it_has(app: rota.App, with_app: Any) -> None:
+    """Contract: Q19."""
+    app.store.queue().enqueue({"args": [], "kwargs": {}}, name="django_task")
+
+    warning = with_app("jobs", "--arg", "kwargs.x=1").err
+
+    assert ("tills has no @app.task 'django_task'" in warning, "--app" in warning) == (True, False)
+
+
 def test_filter_finds_a_job_that_does_not_fit_its_task(app: rota.App, with_app: Any) -> None:
     """Contract: Q19."""
 
