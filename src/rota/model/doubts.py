@@ -27,9 +27,11 @@ def of_rewind(history: History, rewind: Rewind) -> Iterator[str]:
     held = [key for key in rewind.kept if key in finished]
     # A compensation does not say what it undoes, so any earlier work may be affected.
     if held and (cleanups := _forgotten_cleanups(history, rewind.repeated, finished)):
+        # Naming one step of a call would keep its siblings' values and failures.
+        more = ". If that is a parallel step, name all the steps of its call" if any(map(history.call, held)) else ""
         yield (
             f"{describe(cleanups)} may have undone {describe(held)}, which would not run again: start from the first "
-            "step that was undone"
+            f"step that was undone{more}"
         )
     if signals := _possible_answers(history, rewind):
         yield (

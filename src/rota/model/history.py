@@ -53,7 +53,7 @@ class History:
         if not key.startswith("step:"):
             return ""
         if key in self.stored:
-            return checkpoints.call_of(self.stored[key].value)
+            return checkpoints.call_of(self.stored.get(f"recorded:{key}", self.stored[key]).value)
         return self.start(key).call if f"started:{key}" in self.stored else None
 
     def siblings(self, key: str) -> set[str]:
@@ -76,9 +76,10 @@ class History:
         latest = set() if last is None else {last, *self.siblings(last)}
         if last is not None and self.call(last) is None:  # Any earlier step may have run beside it.
             latest = set(self.keys)
-        return [key for key in self.keys if key in latest and self._is_open(key)]
+        return [key for key in self.keys if key in latest and self.is_open(key)]
 
-    def _is_open(self, key: str) -> bool:
+    def is_open(self, key: str) -> bool:
+        """Return whether a key is that of a step or loop that will be called again if the workflow reaches it."""
         if not key.startswith(("step:", "loop:")) or f"failed:{key}" in self.stored:
             return False
         if key not in self.stored:

@@ -1,6 +1,7 @@
 """Which repairs need `force`, and the facts that workers store for them. Contract: F15, F17."""
 
 import sqlite3
+import threading
 from contextlib import closing, nullcontext
 from functools import partial
 
@@ -8,7 +9,9 @@ import pytest
 
 import rota
 from rota import current_job
-from rota.model.checkpoints import split_digest
+from rota.admin._sync.repairs import RepairWorkflow
+from rota.model.checkpoints import finished_work, split_digest
+from rota.tasks.workflows import cancellation
 from support.faults import Faults
 
 from .test_repairs import APPROVED, Shop
@@ -126,6 +129,46 @@ def test_step_with_a_fallback_is_repeated_without_a_question(shop):
     assert finish(shop, shop.kill(flow, "large", "publish"), from_step="large") == ["fetch1", "large2", "publish2"]
 
 
+def parallel_saga(shop, call, limit):
+    try:
+        current_job().parallel({name: partial(call, name) for name in ("room", "pay")}, limit=limit)
+    except rota.Fail:
+        with current_job().shield():
+            shop.step("undo")
+        raise
+    return "booked"
+
+
+def test_parallel_saga_is_retried_from_all_of_its_steps(shop):
+    result = shop.kill(lambda: parallel_saga(shop, shop.call, 1), "pay")
+    refuses(shop, result, "first step that was undone. If that is a parallel step, name all", from_step="pay")
+
+    assert (finish(shop, result, from_step=["room", "pay"]), shop.calls["room"]) == ("booked", 2)
+
+
+def fail_together(shop, *also_broken):
+    both = threading.Barrier(2, timeout=60)
+
+    def call(name):
+        both.wait()
+        return shop.call(name)
+
+    return shop.kill(lambda: parallel_saga(shop, call, 2), "room", "pay", *also_broken)
+
+
+def test_step_that_the_job_got_past_cannot_be_recorded_while_another_is_open(shop):
+    refuses(shop, fail_together(shop, "undo"), "stopped in step 'undo', not in step 'pay'", step="pay", value="by hand")
+
+
+def test_plan_lists_a_sibling_that_failed_too(shop):
+    result = fail_together(shop)
+
+    plan = RepairWorkflow("default", result.id, from_steps=["room"]).plan(shop.app.store)
+
+    assert plan.notes[0].startswith("This repeats step 'room', step 'undo', step 'pay'.")
+    assert (finish(shop, result, from_step="room"), shop.calls["pay"]) == ("booked", 2)
+
+
 # Parallel steps, signals, names and children
 
 
@@ -138,6 +181,41 @@ def test_parallel_siblings_keep_their_values(shop, names, values):
         return [*current_job().parallel({name: partial(shop.call, name) for name in "abc"}, limit=1), shop.step("send")]
 
     assert finish(shop, shop.kill(flow, "send"), from_step=names) == [*values, "send2"]
+
+
+def test_steps_stay_siblings_when_a_deployment_adds_one(shop):
+    names = ["thumbnail", "charge"]
+
+    def flow():
+        current_job().parallel({name: partial(shop.call, name) for name in names}, limit=1)
+        shop.step("send")
+
+    result = shop.kill(flow, "charge")
+    names.append("archive")
+    shop.broken = {"send"}
+    shop.queue.redrive([result.id])
+    shop.app.drain(raises=False)
+    shop.broken = set()
+
+    finish(shop, result, from_step="thumbnail")
+
+    assert shop.calls == {"thumbnail": 2, "charge": 2, "archive": 1, "send": 2}
+
+
+def test_recorded_step_stays_a_sibling_without_a_digest_line(shop):
+    """Release 0.2.0 would take that line for the digest of other arguments, and log a warning."""
+
+    def flow():
+        return [*current_job().parallel({name: partial(shop.call, name) for name in "ab"}, limit=1), shop.step("send")]
+
+    result = shop.kill(flow, "b")
+    shop.broken = {"send"}
+    shop.queue.redrive([result.id], step="b", value="by hand")
+    shop.app.drain(raises=False)
+    shop.broken = set()
+
+    assert shop.queue.context.engine.checkpoint_values(result.id, ["step:b"]) == ['"by hand"']
+    assert finish(shop, result, from_step="a") == ["a2", "by hand", "send2"]
 
 
 @pytest.fixture
@@ -250,6 +328,28 @@ def test_only_the_interrupted_step_can_be_recorded(shop, max_attempts):
     assert shop.calls["charge"] == max_attempts
 
 
+def test_step_that_raised_cancelled_cannot_be_recorded_after_the_cleanup_began(shop):
+    def flow():
+        try:
+            shop.step("room")
+            current_job().step("pay", crash, shop, "pay")
+        except rota.Cancelled:
+            shop.step("undo room")
+            shop.step("apologize")
+            raise
+
+    result = kill_by_crash(shop, flow, "pay")
+    shop.broken = {"apologize"}
+    result.cancel()
+    shop.app.drain(raises=False)
+
+    refuses(shop, result, "was cancelled at step 'pay'", step="pay", value="by hand", force=True)
+
+    assert shop.queue.redrive([result.id], step="apologize", value="by hand").ids == [result.id]
+    shop.app.drain()
+    assert shop.queue.get_job(result.id) is None
+
+
 def test_step_whose_value_cannot_be_stored_can_be_recorded(shop):
     result = shop.kill(lambda: current_job().step("charge", object))
     assert [(step.name, step.state) for step in shop.queue.steps(result.id)] == [("charge", "failed")]
@@ -296,6 +396,18 @@ def test_only_a_cleanup_or_a_last_attempt_writes_more(url, max_attempts, shield,
 
     # The start of the workflow, four steps and three rounds.
     assert (faults.calls["save_checkpoints"], faults.calls["signal"]) == (8, marks)
+
+
+def test_early_signals_do_not_each_scan_the_checkpoints(shop, monkeypatch):
+    signals, scans = [rota.Signal(f"part {number}", int) for number in range(20)], []
+    monkeypatch.setattr(cancellation, "finished_work", lambda names: scans.append(1) or finished_work(names))
+    result = shop.app.task(name="flow")(lambda: [current_job().receive(each, timeout=60) for each in signals]).enqueue()
+    for signal in signals:
+        result.send(signal, 1)
+
+    shop.app.drain()
+
+    assert len(scans) <= 2
 
 
 @pytest.mark.parametrize("engine", ["sqlite"])

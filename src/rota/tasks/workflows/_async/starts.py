@@ -1,4 +1,4 @@
-"""Recording where and when work began, so that a repair can tell what is safe. No run reads these marks.
+"""Recording where and when work began, so that a repair can tell what is safe. No run acts on these marks.
 
 Marking every step would double a workflow's writes. So a step is marked only if a repair may need to know of it: if it
 may be a cleanup, if it fails, or if it begins on the job's last attempt, which a crash or a timeout can end unseen.
@@ -7,13 +7,24 @@ may be a cleanup, if it fails, or if it begins on the job's last attempt, which 
 from __future__ import annotations
 
 import json
+import zlib
+from collections.abc import Sequence
 from contextlib import suppress
 
 from rota.errors import EngineBusy
 from rota.model import rules
-from rota.model.checkpoints import CUSTOM_CODEC, NO_VALUE
+from rota.model.checkpoints import CUSTOM_CODEC, NO_VALUE, Start, call_of
 from rota.tasks.workflows._async import storage
 from rota.tasks.workflows.run import Run
+
+
+def identify_call(run: Run, keys: Sequence[str]) -> str:
+    """Return the `Start.call` of parallel steps. It stays the same if a deployment adds or removes one of them."""
+    for key in keys:
+        started = run.stored.get(f"started:{key}")
+        if call := call_of(run.stored.get(key, "")) or (started and Start.decode(started).call):
+            return call
+    return f"{zlib.crc32(min(keys).encode()):x}"  # A name is used once in a run, so any of them identifies the call.
 
 
 async def mark(run: Run, key: str) -> None:
