@@ -10,6 +10,7 @@ import pytest
 import rota
 from rota import current_job
 from rota.admin._sync.repairs import RepairWorkflow
+from rota.client.running_job import running_job
 from rota.model.checkpoints import finished_work, split_digest
 from rota.tasks.workflows import cancellation
 from support.faults import Faults
@@ -396,6 +397,26 @@ def test_only_a_cleanup_or_a_last_attempt_writes_more(url, max_attempts, shield,
 
     # The start of the workflow, four steps and three rounds.
     assert (faults.calls["save_checkpoints"], faults.calls["signal"]) == (8, marks)
+
+
+@pytest.mark.parametrize(("event", "expected"), [("lost lease", [1]), ("cancellation", [])])
+def test_step_does_not_begin_if_its_job_stops_while_the_mark_waits(url, event, expected):
+    """After a lost lease, only the job's next run calls it."""
+    with rota.open(url) as store:
+        faults, app, calls = Faults(store), rota.App(store), []
+
+        def stop(args):
+            del faults.fails["signal"]
+            if event == "lost lease":
+                running_job.get().lost.set()
+            else:
+                result.cancel()
+
+        result = app.task(name="flow", max_attempts=1)(lambda: current_job().step("charge", calls.append, 1)).enqueue()
+        faults.fails["signal"] = stop
+        app.drain(raises=False)
+
+        assert ("signal" in faults.fails, calls) == (False, expected)
 
 
 def test_early_signals_do_not_each_scan_the_checkpoints(shop, monkeypatch):

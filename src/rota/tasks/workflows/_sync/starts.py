@@ -34,11 +34,11 @@ def mark(run: Run, key: str) -> None:
         storage.offer(run, name, value)
 
 
-def mark_before(run: Run, key: str) -> None:
-    """Mark a step or loop that is about to be called, if it needs that. Mark a cleanup again once it has returned."""
+def is_due_before(run: Run, key: str) -> bool:
+    """Return whether to mark a step or loop before it is called. Mark a cleanup again once it has returned."""
     claim = run.job.claim
-    if run.start.may_be_cleanup or rules.is_exhausted(claim.attempts, claim.max_attempts):
-        mark_if_possible(run, key)
+    is_needed = run.start.may_be_cleanup or rules.is_exhausted(claim.attempts, claim.max_attempts)
+    return is_needed and bool(_missing_marks(run, key))
 
 
 def mark_if_possible(run: Run, key: str) -> None:
