@@ -1,11 +1,11 @@
-"""The harm that running a workflow again from a step may do, which the operator has to rule out."""
+"""The harm that running a workflow again may do, which the operator has to rule out."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from rota.model.checkpoints import describe, finished_work, owner_of
+from rota.model.checkpoints import CANCEL, describe, finished_work, owner_of
 from rota.model.history import History
 
 
@@ -44,6 +44,20 @@ def of_rewind(history: History, rewind: Rewind) -> Iterator[str]:
             f"{describe(others)} would run again too, and may include a parallel step or a compensation: an older "
             "release or an operator stored some of these steps without recording that"
         )
+
+
+def of_redrive(history: History) -> str | None:
+    """Return the danger of redriving a job that has finished a cleanup and then raised an error of its own.
+
+    That error is not stored. If it does not recur, the job goes on as if the cleanup had not run.
+    """
+    stored, last = history.stored, next(filter(history.has_place, reversed(history.keys)), None)
+    if last is None or CANCEL in stored or last not in stored or f"handler:{last}" not in stored or history.open_work():
+        return None
+    finished = set(finished_work(stored))
+    cleanups = [key for key in history.keys if key in finished and f"handler:{key}" in stored]
+    held = [key for key in history.keys if key in finished and f"handler:{key}" not in stored]
+    return f"{describe(cleanups)} may have undone {describe(held)}, which would not run again" if held else None
 
 
 def _forgotten_cleanups(history: History, repeated: list[str], finished: set[str]) -> list[str]:

@@ -104,7 +104,24 @@ def test_compensation_for_an_error_that_is_not_stored_is_a_doubt(shop):
             shop.step("undo room")
             raise
 
-    refuses(shop, shop.kill(flow, "live data"), "may have undone step 'room'", from_step="undo room")
+    result = shop.kill(flow, "live data")
+    refuses(shop, result, "may have undone step 'room'", from_step="undo room")
+    (remedy,) = shop.queue.explain(result.id).remedies
+    assert (remedy.method, "step 'undo room' may have undone step 'room'" in remedy.text) == (None, True)
+
+
+def test_explain_advises_a_redrive_that_finishes_a_cleanup(shop):
+    def flow():
+        shop.step("room")
+        try:
+            shop.call("live data")
+        finally:
+            shop.step("undo room")
+            shop.step("apologize")
+
+    (remedy,) = shop.queue.explain(shop.kill(flow, "live data", "apologize").id).remedies
+
+    assert (remedy.method, remedy.name) == ("redrive", None)
 
 
 def test_saga_inside_a_fallback_is_a_doubt(shop):
@@ -157,8 +174,10 @@ def fail_together(shop, *also_broken):
     return shop.kill(lambda: parallel_saga(shop, call, 2), "room", "pay", *also_broken)
 
 
-def test_step_that_the_job_got_past_cannot_be_recorded_while_another_is_open(shop):
-    refuses(shop, fail_together(shop, "undo"), "stopped in step 'undo', not in step 'pay'", step="pay", value="by hand")
+def test_step_that_the_job_got_past_is_a_doubt_while_another_is_open(shop):
+    result = fail_together(shop, "undo")
+
+    refuses(shop, result, "began step 'undo' after step 'pay'.* force=True", step="pay", value="by hand")
 
 
 def test_plan_lists_a_sibling_that_failed_too(shop):

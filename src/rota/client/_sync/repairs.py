@@ -12,7 +12,7 @@ from rota.client._sync import mismatches, redrives, runtime, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.engines.base.bulk import bulk_step, in_chunks
 from rota.errors import PayloadError
-from rota.model import checkpoints, repairs, rules
+from rota.model import checkpoints, doubts, repairs, rules
 from rota.model.checkpoints import ChildBatch, LoopState, Start
 from rota.model.history import History
 from rota.model.repairs import Repair
@@ -157,8 +157,11 @@ def diagnose_death(queue: BoundQueue, job: JobRow, state: ExplainInput) -> Expla
             and checkpoints.label(f"gather:{name}") in str(job.last_error)
         ):
             dead_end = f"gather:{name}"
-    found = None if dead_end is None else _describe_dead_end(queue, job, History(stored), dead_end)
-    return state._replace(dead_children=dead_children, dead_end=found)
+    history = History(stored)
+    found = None if dead_end is None else _describe_dead_end(queue, job, history, dead_end)
+    # After a crash, a timeout or an expiry, the cleanup may be unfinished, and a redrive is the way to finish it.
+    doubt = doubts.of_redrive(history) if job.reason == "failed" else None
+    return state._replace(dead_children=dead_children, dead_end=found, redrive_doubt=doubt)
 
 
 def diagnose_mismatch(queue: BoundQueue, job: JobRow, mismatch: Mismatch, state: ExplainInput) -> ExplainInput:
