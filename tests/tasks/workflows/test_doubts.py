@@ -273,6 +273,7 @@ def test_named_signal_is_awaited_again(shop, approved):
 def test_shared_name_needs_its_kind(shop):
     def flow():
         first = shop.step("cool")
+        shop.clock.advance(0.001)  # PostgreSQL does not order checkpoints of the same time.
         current_job().sleep("cool", 0)
         return [first, shop.step("send")]
 
@@ -334,7 +335,9 @@ def test_steps_without_facts_are_a_doubt_if_others_follow(shop):
 @pytest.mark.parametrize("max_attempts", [1, 3])
 def test_only_the_interrupted_step_can_be_recorded(shop, max_attempts):
     def flow():
-        return [shop.step("reserve"), current_job().step("charge card", crash, shop, "charge"), shop.step("ship")]
+        first = shop.step("reserve")
+        shop.clock.advance(0.001)  # PostgreSQL does not order checkpoints of the same time.
+        return [first, current_job().step("charge card", crash, shop, "charge"), shop.step("ship")]
 
     result = kill_by_crash(shop, flow, "charge", max_attempts=max_attempts)
     assert [(step.name, step.state) for step in shop.queue.steps(result.id)] == [
