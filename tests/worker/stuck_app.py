@@ -118,5 +118,10 @@ def parallel_in_process(secret):
 
 
 @app.task
+def parallel_in_builtin(secret):
+    rota.current_job().parallel({"lock": partial(proceed.wait, 60)})
+
+
+@app.task
 async def parallel_on_loop(secret):
     await rota.current_job().aparallel({"a": partial(stuck_in_async_step, secret)})

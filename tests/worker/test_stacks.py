@@ -99,3 +99,11 @@ def test_a_stack_goes_on_into_parallel_steps(running, stacks, name, expected):
 
     until(lambda: functions() == [f"parallel_{name}", *expected])
     assert not re.search(f"{SECRET}|in join", "".join(stacks()))
+
+
+def test_a_parallel_step_without_a_frame_of_its_own_is_named(running, stacks):
+    """Contract: K4."""
+    stuck_app.parallel_in_builtin.enqueue(SECRET)
+    running(app, grace=0)
+
+    until(lambda: re.search(r"(?s)in parallel_in_builtin\n.*step 'lock'", "".join(stacks())))

@@ -14,6 +14,7 @@ from itertools import dropwhile
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from rota.model.checkpoints import label
 from rota.worker.errors import CALLER_PATHS
 
 if TYPE_CHECKING:
@@ -29,6 +30,7 @@ _ENTRY_POINTS = {
 # The code between a workflow's call of `parallel` and the function of one of its steps.
 _PLUMBING = (*CALLER_PATHS, os.path.dirname(os.path.dirname(__file__)) + os.sep, threading.__file__)
 _NEXT_STEP = "  [At the same time, another step was here:]\n"
+_NO_FRAME = "  [The {} was in a built-in function, or in Rota itself.]\n"
 _FAULTHANDLER_FRAME = re.compile(r'^  File "(.+)", line (\d+) in (.+)$', re.MULTILINE)
 
 
@@ -44,11 +46,14 @@ def of(owner: int | asyncio.Task[Any] | None, workflow: Run | None = None) -> st
     A workflow that waits in `parallel` is followed into each place where one of those steps is.
     """
     frames = _from_handler(_frames_of(owner))
-    owners = workflow.calls.parallel.copy().values() if workflow else ()
-    if not (steps := {tuple(dropwhile(_is_plumbing, _frames_of(each))) for each in owners} - {()}):
+    owners = workflow.calls.parallel.copy() if workflow else {}
+    if not owners:
         return _format(frames) or None
+    steps = {key: tuple(dropwhile(_is_plumbing, _frames_of(each))) for key, each in owners.items()}
     callers = tuple(dropwhile(_is_plumbing, reversed(frames)))[::-1]
-    return _format(callers) + _NEXT_STEP.join(map(_format, sorted(steps)))
+    stack = _format(callers) + _NEXT_STEP.join(map(_format, sorted(set(steps.values()) - {()})))
+    # A step such as `partial(time.sleep, 60)` has no frame in the application's code.
+    return stack + "".join(_NO_FRAME.format(label(key)) for key in sorted(steps) if not steps[key])
 
 
 def from_faulthandler(dump: str) -> str | None:
