@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 import rota
 from rota.testing import ManualClock
 
@@ -132,3 +134,15 @@ def test_the_longest_pause_decides_the_time(queue: Any) -> None:
 
     for job, until in (brief, 2000.0), (endless, None):
         assert why(queue.explain(job)) == ("the queue is paused, and after that its group is paused", 1000.0, until)
+
+
+@pytest.mark.parametrize("has_job", [True, False])
+def test_the_longest_pause_decides_the_time_of_a_group(queue: Any, has_job: bool) -> None:
+    """Contract: Q14."""
+    if has_job:
+        queue.enqueue("x", group="acme", delay=7_200)
+    queue.pause(until=1_600)
+    assert why(queue.explain(group="acme")) == ("the queue is paused", 1000.0, 1600.0)
+
+    queue.pause("acme")
+    assert why(queue.explain(group="acme")) == ("the queue is paused, and after that its group is paused", 1000.0, None)
