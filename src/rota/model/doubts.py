@@ -61,31 +61,18 @@ def of_redrive(history: History) -> str | None:
 
 
 def _forgotten_cleanups(history: History, repeated: list[str], finished: set[str]) -> list[str]:
-    """Return the repeated work that may have been a compensation, unless the next run is sure to reach it again."""
-    uncertain = repeated[_count_certain(history, repeated, finished) :]
+    """Return the repeated work that may have undone something, unless the next run is sure to do that again."""
+    first = repeated[0]
+    # The next run sees the stored values and failures, so it takes the same path up to the first forgotten key. But an
+    # error from outside the steps is not stored, and may not recur. Past that key, a new value may lead anywhere.
+    is_reached = f"handler:{first}" not in history.stored or first not in finished
+    uncertain = repeated[1:] if is_reached else repeated
+    if history.start(first).may_be_cleanup:  # Repeating one compensation is harmless if the next has only failed.
+        uncertain = [key for key in uncertain if key in finished or not history.has_failed(key)]
     work = {key: history.start(key) for key in uncertain if not key.startswith(("sleep:", "signal:"))}
     # Sagas are told to write a shield. A bare handler is a fallback if the workflow has got past it.
     ends_in_cleanup = any(start.may_be_cleanup for start in list(work.values())[-1:])
     return [key for key, start in work.items() if start.in_shield or (start.in_handler and ends_in_cleanup)]
-
-
-def _count_certain(history: History, repeated: list[str], finished: set[str]) -> int:
-    """Return how many of the repeated keys the next run is sure to reach.
-
-    It sees the stored values and failures, so it takes the same path up to the first of them. If that is in a handler,
-    it goes on through that handler, so an operator can repeat a compensation without being asked.
-    """
-    first = history.start(repeated[0])
-    for index, key in enumerate(repeated):
-        # This handles an error from outside the steps, which is not stored and may not recur.
-        if f"handler:{key}" in history.stored and key in finished:
-            return index
-        start = history.start(key)
-        if index and not (first.in_handler and start.in_handler and start.in_shield == first.in_shield):
-            return index
-        if f"failed:{key}" in history.stored:  # What follows may be the handler of this failure.
-            return index + 1
-    return len(repeated)
 
 
 def _possible_answers(history: History, rewind: Rewind) -> list[str]:

@@ -31,6 +31,7 @@ class History:
         rows = sorted(stored.values(), key=lambda row: row.at)
         self.events = [row.name for row in rows if row.name.partition(":")[0] in _TIMELY_KINDS]
         self.keys = list(dict.fromkeys(map(owner_of, reversed(self.events))))[::-1]
+        self._failed = {owner_of(name) for name in self.events if name.startswith("error:")}
 
     def find(self, name: str) -> list[str]:
         """Return the keys that `NAME` or `KIND:NAME` can mean. A signal's value counts only if nothing else matches."""
@@ -77,6 +78,10 @@ class History:
         if last is not None and self.call(last) is None:  # Any earlier step may have run beside it.
             latest = set(self.keys)
         return [key for key in self.keys if key in latest and self.is_open(key)]
+
+    def has_failed(self, key: str) -> bool:
+        """Return whether a step or loop has ever raised a permanent error."""
+        return key in self._failed
 
     def is_open(self, key: str) -> bool:
         """Return whether a key is that of a step or loop that will be called again if the workflow reaches it."""

@@ -197,7 +197,7 @@ class Workflow:
         try:
             await self._step(job, name)
         except rota.StepFailed:
-            other = f"{name} instead"
+            other = f"{self._begun.pop()} instead"
             self._accept([other], [await job.astep(other, self._world.perform, other)])
 
     async def _saga(self, job, name, body, style):

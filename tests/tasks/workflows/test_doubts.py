@@ -86,13 +86,28 @@ def test_force_keeps_the_work_before_a_saga(shop):
     assert finish(shop, result, from_step="room", force=True) == ["validate1", "booked"]
 
 
-def test_compensation_is_repeated_without_a_question(shop):
-    result = shop.kill(lambda: saga(shop, "room", "pay"), "pay")
+@pytest.mark.parametrize(("broken", "name", "calls"), [(["undo room"], "undo pay", [2, 2]), ([], "undo room", [1, 2])])
+def test_last_finished_compensation_is_repeated_without_a_question(shop, broken, name, calls):
+    result = shop.kill(lambda: saga(shop, "room", "pay"), "pay", *broken)
 
-    shop.queue.redrive([result.id], from_step="undo pay")
+    shop.queue.redrive([result.id], from_step=name)
 
     shop.app.drain(raises=False)
-    assert shop.calls == {"room": 1, "pay": 1, "undo pay": 2, "undo room": 2}
+    assert [shop.calls[each] for each in ("room", "pay", "undo pay", "undo room")] == [1, 1, *calls]
+
+
+def test_step_that_has_led_to_a_compensation_is_a_doubt(shop):
+    def flow():
+        shop.step("room")
+        try:
+            shop.step("pay")
+        except rota.StepFailed:
+            with current_job().shield():
+                if shop.step("ask for credit") == "ask for credit1":
+                    shop.step("undo room")
+                    raise
+
+    refuses(shop, shop.kill(flow, "pay"), "'undo room' may have undone step 'room'", from_step="ask for credit")
 
 
 def test_compensation_for_an_error_that_is_not_stored_is_a_doubt(shop):
