@@ -64,12 +64,20 @@ async def _read(queue: BoundQueue, trail: Trail, job_id: int, tx: Tx) -> JobRow 
     return job if job is not None and trail.has_name(job.name) else None
 
 
+def _is_foreign(trail: Trail, job: JobRow | None) -> bool:
+    """Return whether a job is another task's.
+
+    A missing one still gets the write. In memory and on Redis, a transaction cannot read the jobs that it has enqueued.
+    """
+    return job is not None and not trail.is_trusted and not trail.has_name(job.name)
+
+
 async def cancel(context: BoundQueue, trail: Trail, job_id: int, force: bool, tx: Tx) -> bool:
     """Cancel a job as `Result.cancel` does."""
 
     async def attempt(queue: BoundQueue) -> bool | None:
         job = await workflows.get_recipient(queue, job_id, tx)
-        if job is None or not (trail.is_trusted or trail.has_name(job.name)):
+        if _is_foreign(trail, job):
             return None
         if runtime.IS_ASYNC and tx is not None:  # Such a transaction's commit cannot cancel the descendants.
             is_cancelled = await cancellation.request_cancel(queue, job_id, force=force, tx=tx, job=job)
@@ -77,7 +85,7 @@ async def cancel(context: BoundQueue, trail: Trail, job_id: int, force: bool, tx
             is_cancelled = await cancellation.cancel_with_descendants(queue, job_id, force, tx, job)
         trail.is_cancelled |= is_cancelled
         # An unfinished job never refuses, so it has finished or moved since it was read.
-        return is_cancelled if is_cancelled or job.finished_at is not None else None
+        return is_cancelled if is_cancelled or (job and job.finished_at is not None) else None
 
     return await _write(attempt, context, trail, job_id, tx)
 
@@ -87,7 +95,7 @@ async def send(context: BoundQueue, trail: Trail, job_id: int, name: str, value:
     text = to_text(context.session.checkpoint_codec, value, context.session.max_payload_bytes)
 
     async def attempt(queue: BoundQueue) -> bool | None:
-        if not trail.is_trusted and not await _read(queue, trail, job_id, tx):
+        if not trail.is_trusted and _is_foreign(trail, await workflows.get_recipient(queue, job_id, tx)):
             return None
         return await workflows.deliver(queue, job_id, f"signal:{name}", text, tx)
 

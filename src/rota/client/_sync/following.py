@@ -65,12 +65,20 @@ def _read(queue: BoundQueue, trail: Trail, job_id: int, tx: Tx) -> JobRow | None
     return job if job is not None and trail.has_name(job.name) else None
 
 
+def _is_foreign(trail: Trail, job: JobRow | None) -> bool:
+    """Return whether a job is another task's.
+
+    A missing one still gets the write. In memory and on Redis, a transaction cannot read the jobs that it has enqueued.
+    """
+    return job is not None and not trail.is_trusted and not trail.has_name(job.name)
+
+
 def cancel(context: BoundQueue, trail: Trail, job_id: int, force: bool, tx: Tx) -> bool:
     """Cancel a job as `Result.cancel` does."""
 
     def attempt(queue: BoundQueue) -> bool | None:
         job = workflows.get_recipient(queue, job_id, tx)
-        if job is None or not (trail.is_trusted or trail.has_name(job.name)):
+        if _is_foreign(trail, job):
             return None
         if runtime.IS_ASYNC and tx is not None:  # Such a transaction's commit cannot cancel the descendants.
             is_cancelled = cancellation.request_cancel(queue, job_id, force=force, tx=tx, job=job)
@@ -78,7 +86,7 @@ def cancel(context: BoundQueue, trail: Trail, job_id: int, force: bool, tx: Tx) 
             is_cancelled = cancellation.cancel_with_descendants(queue, job_id, force, tx, job)
         trail.is_cancelled |= is_cancelled
         # An unfinished job never refuses, so it has finished or moved since it was read.
-        return is_cancelled if is_cancelled or job.finished_at is not None else None
+        return is_cancelled if is_cancelled or (job and job.finished_at is not None) else None
 
     return _write(attempt, context, trail, job_id, tx)
 
@@ -88,7 +96,7 @@ def send(context: BoundQueue, trail: Trail, job_id: int, name: str, value: objec
     text = to_text(context.session.checkpoint_codec, value, context.session.max_payload_bytes)
 
     def attempt(queue: BoundQueue) -> bool | None:
-        if not trail.is_trusted and not _read(queue, trail, job_id, tx):
+        if not trail.is_trusted and _is_foreign(trail, workflows.get_recipient(queue, job_id, tx)):
             return None
         return workflows.deliver(queue, job_id, f"signal:{name}", text, tx)
 
