@@ -153,6 +153,7 @@ def test_a_value_that_will_never_fit_is_computed_again(rollout, source):
 
 def test_explain_offers_no_repair_that_would_reuse_a_signal(rollout):
     start_saga(rollout, "step")
+    rollout.clock.advance(1)
     rollout.queue.signal(rollout.id, "go", True)
     rollout.run(int)
 
