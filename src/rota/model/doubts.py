@@ -51,7 +51,7 @@ def of_redrive(history: History) -> str | None:
 
     That error is not stored. If it does not recur, the job goes on as if the cleanup had not run.
     """
-    stored, last = history.stored, next(filter(history.has_place, reversed(history.keys)), None)
+    stored, last = history.stored, history.last_reached()
     if last is None or CANCEL in stored or last not in stored or f"handler:{last}" not in stored or history.open_work():
         return None
     finished = set(finished_work(stored))

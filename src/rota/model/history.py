@@ -71,9 +71,13 @@ class History:
         """Return whether the order shows when the workflow reached a key. A signal can be sent at any time."""
         return not self.is_sent(key) or f"deadline:{key}" in self.stored
 
+    def last_reached(self) -> str | None:
+        """Return the latest key that the workflow is known to have reached."""
+        return next(filter(self.has_place, reversed(self.keys)), None)
+
     def open_work(self) -> list[str]:
         """Return the steps or the loop that the workflow stopped in. They have begun, and its next run calls them."""
-        last = next((key for key in reversed(self.keys) if self.has_place(key)), None)
+        last = self.last_reached()
         latest = set() if last is None else {last, *self.siblings(last)}
         if last is not None and self.call(last) is None:  # Any earlier step may have run beside it.
             latest = set(self.keys)

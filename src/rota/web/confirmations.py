@@ -1,7 +1,7 @@
 """What a confirmation page has shown, so that submitting it agrees to that and no more.
 
-The page carries this in one field, because any server process may get the form. It needs no signature: whoever may
-perform an action can also post it without a page, as a script does.
+The page carries this in one field, because any server process may get the form. It needs no signature: any user with
+permission for an action can also post it without a page, as a script does.
 """
 
 from __future__ import annotations

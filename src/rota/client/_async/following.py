@@ -106,7 +106,7 @@ async def _write(
     attempt: Callable[[BoundQueue], runtime.Pending[bool | None]], queue: BoundQueue, trail: Trail, job_id: int, tx: Tx
 ) -> bool:
     """Repeat a write, which returns `None` if it misses its job, until it is accepted or refused."""
-    # A transaction's snapshot can disagree with the search for good, so the number of tries is limited.
+    # A transaction's snapshot can permanently disagree with the search, so the number of tries is limited.
     for _ in range(_MAX_SEARCHES):
         if (answer := await attempt(queue)) is not None:
             return answer

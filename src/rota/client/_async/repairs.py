@@ -145,7 +145,8 @@ async def end_interval(queue: BoundQueue, job_id: int, loop: str) -> bool:
 async def diagnose_death(queue: BoundQueue, job: JobRow, state: ExplainInput) -> ExplainInput:
     """Add how many children a dead job's redrive takes along, and the step at which it would die again."""
     stored = await workflows.load(queue, job.id)
-    dead_children, dead_end = 0, repairs.repeated_failure(job, stored)
+    history = History(stored)
+    dead_children, dead_end = 0, repairs.repeated_failure(job, history)
     for name, batches in repairs.open_gathers(stored).items():
         children = [child for batch in batches for child in await workflows.list_children(queue.session, batch)]
         dead_children += sum(child.state == "dead" for child in children)
@@ -156,7 +157,6 @@ async def diagnose_death(queue: BoundQueue, job: JobRow, state: ExplainInput) ->
             and checkpoints.label(f"gather:{name}") in str(job.last_error)
         ):
             dead_end = f"gather:{name}"
-    history = History(stored)
     found = None if dead_end is None else await _describe_dead_end(queue, job, history, dead_end)
     # After a crash, a timeout or an expiry, the cleanup may be unfinished, and a redrive is the way to finish it.
     doubt = doubts.of_redrive(history) if job.reason == "failed" else None
