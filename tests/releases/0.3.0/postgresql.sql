@@ -79,7 +79,8 @@ CREATE TYPE rota.new_job AS (
 	headers text,
 	payload_at integer,
 	payload_size integer,
-	holder_names text[]
+	holder_names text[],
+	reserved_id bigint
 );
 CREATE TYPE rota.settlement AS (
 	id bigint,
@@ -933,6 +934,7 @@ CREATE TABLE rota.ready_samples (
 );
 CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues json, p_metrics json) RETURNS SETOF rota.ready_samples LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.request_cancel(p_now bigint, p_queue text, p_id bigint, p_force boolean, p_is_child boolean, p_in_transaction boolean) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.reserve_ids(p_count bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
@@ -1248,7 +1250,7 @@ INSERT INTO rota.limits VALUES ('group:calls', NULL, NULL, 100000, NULL, NULL, 
 INSERT INTO rota.limits VALUES ('group:callsx', 3, '10/s', 100000, 1, NULL, 0, 0, '{}');
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 5, 1, 'af7aba5d2f983f3b', '2027-01-08 12:56:57.534656+00', false, '2027-01-08 12:56:57.27428+00', 16386);
+INSERT INTO rota.meta VALUES (true, 6, 1, '099ce52b6acf8ca1', '2027-01-08 15:56:23.792826+00', false, '2027-01-08 15:56:23.619295+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
 INSERT INTO rota.pauses VALUES ('rota.bindings', 'schedule c15c2e281ec790d7 manual', 1800000033000000, 1834560033000000, '131 1800000033000000');
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 79 died: the step is wrong');
