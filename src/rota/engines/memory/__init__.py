@@ -18,7 +18,7 @@ Suggested reading order:
 
 1. `models` and `state`: the data, and the indexes that determine claim order.
 2. `enqueue`, `claim` and `settle`: the life of a job.
-3. `writes` and `transaction`: how changes are staged, so that errors and rollbacks have nothing to undo.
+3. `writes`, `transaction` and `preview`: how changes are staged, so that errors and rollbacks have nothing to undo.
 4. `engine`, `queue` and `connection`: the protocol classes and the lock.
 
 Each remaining module implements one feature.

@@ -18,7 +18,7 @@ def request_cancel(
     writes: WriteSet, queue: QueueState, job_id: int, force: bool = False, is_child: bool = False
 ) -> bool:
     """Stage the cancellation of a job."""
-    job = queue.jobs.get(job_id) or writes.find_new_job(queue, job_id)
+    job = writes.find_job(queue, job_id)
     return job is not None and _stage(writes, queue, job, force=force, is_child=is_child) is not None
 
 
@@ -59,7 +59,7 @@ def _stage(
         _stage_key(writes, queue, job, job.unique_key, is_redrive=action == "redrive")
     if action == "delete":
         writes.write_job(queue, job, JobVersion(None, is_finished=True, is_deleted=True))
-        writes.defer(settle.delete, writes.store, queue, [job])
+        writes.defer(_delete, writes.store, queue, job)
     else:
         writes.write_job(queue, job, version if action == "notify" else JobVersion(None))
         writes.write_checkpoint(queue, job.id, CANCEL, NO_VALUE)
@@ -83,6 +83,10 @@ def _stage_key(writes: WriteSet, queue: QueueState, job: Job, key: str, *, is_re
             holder, _ = enqueue.find_holder(writes, queue, key)
             if holder is None:
                 writes.versions[resource] = job
+
+
+def _delete(store: StoreState, queue: QueueState, job: Job) -> None:
+    settle.delete(store, queue, [job])
 
 
 def _dead_letter(store: StoreState, queue: QueueState, job: Job, at: int) -> None:

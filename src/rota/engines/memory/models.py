@@ -12,7 +12,9 @@ from rota.model.rows import Claim, JobOptions, JobRow, NewJob, Reason, State, Wh
 
 type SortKey = tuple[int, ...]
 Resource = tuple[
-    Literal["job", "ready time", "expiry", "refund", "checkpoints", "unique key", "schedule"], str, int | str
+    Literal["job", "moved job", "ready time", "expiry", "refund", "checkpoints", "unique key", "schedule"],
+    str,
+    int | str,
 ]
 """Something that a transaction can lock: its kind, its queue (empty for a schedule), and its ID or name."""
 Category = Literal["due", "scheduled", "retrying", "processing", "done", "dead"]

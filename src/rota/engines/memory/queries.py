@@ -36,8 +36,13 @@ def list_jobs(
     brief: bool = False,
 ) -> tuple[list[JobRow], int | None]:
     """Return a page of matching jobs, and the cursor of the next page."""
+    return page(scan(queue, where, after, newest_first), where, limit, brief)
+
+
+def page(candidates: Iterator[Job], where: RowFilter, limit: int, brief: bool) -> tuple[list[JobRow], int | None]:
+    """Like `list_jobs`, given the result of `scan`."""
     rows = []
-    for examined, job in enumerate(scan(queue, where, after, newest_first), start=1):
+    for examined, job in enumerate(candidates, start=1):
         if matches(job, where):
             rows.append(_without_values(job.to_row()) if brief else job.to_row())
         if len(rows) == limit or examined == rules.SEARCH_LIMIT:

@@ -14,7 +14,7 @@ from rota.engines.protocol import QueueEngine
 
 
 class MemoryTransaction:
-    """The in-memory `EngineTransaction`. Its queries see committed data, except for `checkpoint_values`.
+    """The in-memory `EngineTransaction`. Its lookups see its own writes, but counts and peeks do not.
 
     Savepoints are strictly nested, so their names are not needed.
     """

@@ -7,7 +7,7 @@ resources it touched stay locked until that is applied or dropped.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -16,6 +16,8 @@ from rota.engines.memory.state import QueueState, StoreState
 from rota.errors import EngineBusy
 from rota.model import rules
 from rota.model.rows import Claim
+
+type Step = tuple[Callable[..., object], tuple[Any, ...]]
 
 
 @dataclass(slots=True)
@@ -34,15 +36,34 @@ class WriteSet:
 
     store: StoreState
     parent: WriteSet | None = None
-    steps: list[tuple[Callable[..., object], tuple[Any, ...]]] = field(default_factory=list)
+    steps: list[Step] = field(default_factory=list)
     versions: dict[Resource, Any] = field(default_factory=dict)
     """Staged values, which let a transaction read its own writes."""
     last_ids: dict[tuple[str, str], int] = field(default_factory=dict)
-    """The last job that was staged in each ordered group, by queue and group. Unlike `versions`, these lock nothing."""
+    """The highest staged ID of each ordered group, by queue and group. Unlike `versions`, these lock nothing."""
 
     def defer[*Ts](self, step: Callable[[*Ts], object], *args: *Ts) -> None:
-        """Call `step(*args)` on commit. It must not fail."""
+        """Call `step(*args)` on commit. It must not fail.
+
+        A step that changes a job takes `queue, job` or `store, queue, job` as its first arguments, and reaches the
+        store only through its arguments, because a `Preview` also runs it on copies of them.
+        """
         self.steps.append((step, args))
+
+    def lineage(self) -> Iterator[WriteSet]:
+        """Yield this write set and those that enclose it, innermost first."""
+        writes: WriteSet | None = self
+        while writes:
+            yield writes
+            writes = writes.parent
+
+    def job_steps(self) -> Iterator[tuple[QueueState, Job, Step]]:
+        """Yield the transaction's steps that change a job, oldest first."""
+        for writes in reversed(list(self.lineage())):
+            for step in writes.steps:
+                match step[1]:
+                    case (QueueState() as queue, Job() as job, *_) | (_, QueueState() as queue, Job() as job, *_):
+                        yield queue, job, step
 
     def read[T](self, resource: Resource, committed: T) -> T:
         """Return a resource's staged value, or `committed` if there is none.
@@ -50,11 +71,12 @@ class WriteSet:
         Raises:
             EngineBusy: If another transaction has locked the resource.
         """
-        if resource in self.versions:
-            staged: T = self.versions[resource]
-            return staged
-        if self.parent:
-            return self.parent.read(resource, committed)
+        writes: WriteSet | None = self
+        while writes:  # Most operations come through here, and `lineage` is slower.
+            if resource in writes.versions:
+                staged: T = writes.versions[resource]
+                return staged
+            writes = writes.parent
         check_unlocked(self.store, resource)
         return committed
 
@@ -62,13 +84,24 @@ class WriteSet:
         """Like `read`, for a job."""
         return self.read(("job", queue.name, job.id), JobVersion(job.claim, job.finished_at is not None))
 
-    def find_new_job(self, queue: QueueState, job_id: int) -> Job | None:
-        """Return a job that this transaction has enqueued."""
-        for step, args in reversed(self.steps):
-            if step == queue.insert and args[0].id == job_id:
-                job: Job = args[0]
-                return job
-        return self.parent.find_new_job(queue, job_id) if self.parent else None
+    def find_job(self, queue: QueueState, job_id: int) -> Job | None:
+        """Return a stored job, or one that this transaction has enqueued or moved here, without its staged changes."""
+        if job_id in queue.jobs:
+            return queue.jobs[job_id]
+        for writes in self.lineage():
+            inserted = (args for step, args in reversed(writes.steps) if step is QueueState.insert)
+            new = (job for its_queue, job in inserted if job.id == job_id and its_queue is queue)
+            found: Job | None = writes.versions.get(("moved job", queue.name, job_id)) or next(new, None)
+            if found is not None:
+                return found
+        return None
+
+    def lock_job(self, queue: QueueState, job_id: int) -> Job:
+        """Like `find_job` for a job that exists, and keep others from changing it."""
+        job = self.find_job(queue, job_id)
+        assert job is not None
+        self.write_job(queue, job, self.read_job(queue, job))
+        return job
 
     def write_job(self, queue: QueueState, job: Job, version: JobVersion) -> None:
         """Stage a new version of a job."""
@@ -79,12 +112,17 @@ class WriteSet:
         return job.is_exhausted and not self.read(("refund", queue.name, job.id), False)
 
     def ready_time(self, queue: QueueState, job: Job) -> int:
-        """Return a pending job's ready time, or the one that a staged replacement asked for."""
+        """Return a pending job's ready time, or the one that a staged change asked for."""
         return self.read(("ready time", queue.name, job.id), job.run_at)
 
     def last_id(self, queue: QueueState, group: str) -> int:
-        """Return the ID of the last job that was staged in an ordered group, or 0."""
-        return self.last_ids.get((queue.name, group)) or (self.parent.last_id(queue, group) if self.parent else 0)
+        """Return the highest ID that was staged in an ordered group, or 0."""
+        return next(filter(None, (writes.last_ids.get((queue.name, group)) for writes in self.lineage())), 0)
+
+    def join_group(self, queue: QueueState, job: Job) -> None:
+        """Record that a job has been staged in its group."""
+        if job.group is not None and queue.options.ordered and not job.is_expired(queue.now):
+            self.last_ids[queue.name, job.group] = max(job.id, self.last_id(queue, job.group))
 
     def is_expired(self, queue: QueueState, job: Job) -> bool:
         """Return whether a job has expired, after any staged change to its expiry."""
@@ -92,8 +130,8 @@ class WriteSet:
 
     def new_checkpoints(self, queue_name: str, job_id: int) -> dict[str, str]:
         """Return the values of a job's staged checkpoints by name. Unlike `read`, this ignores others' locks."""
-        staged: dict[str, str] = self.versions.get(("checkpoints", queue_name, job_id), {})
-        return self.parent.new_checkpoints(queue_name, job_id) if self.parent and not staged else staged
+        resource: Resource = "checkpoints", queue_name, job_id
+        return next((writes.versions[resource] for writes in self.lineage() if resource in writes.versions), {})
 
     def has_checkpoint(self, queue: QueueState, job_id: int, name: str) -> bool:
         """Return whether a job has a checkpoint, committed or staged."""
