@@ -513,6 +513,50 @@ def test_a_generator_that_another_job_collects_spares_that_job(
     assert ["the garbage collector ran a finalizer" in text for text in refused] == [True] * writes_at_end
 
 
+@pytest.mark.parametrize("place", ["task", "step"])
+def test_a_generator_that_outlives_a_slow_collection_spares_the_next_job(site: Project, place: str) -> None:
+    is_collecting, may_finish, finalized = threading.Event(), threading.Event(), []
+
+    class SlowToClose:
+        def __del__(self) -> None:
+            is_collecting.set()
+            may_finish.wait(WAIT_TIMEOUT)
+
+    class Querying:
+        def __del__(self) -> None:
+            finalized.append(site.notes())
+
+    def collect(kind: type) -> None:
+        cycle: list[Any] = [kind()]
+        cycle.append(cycle)
+        del cycle
+        gc.collect()
+
+    def abandon() -> None:
+        collector.start()
+        assert is_collecting.wait(WAIT_TIMEOUT)
+        cycle: list[Any] = []
+        cycle.append(suspend_in_block(site, cycle))
+
+    @site.app.task(keep_done=600)
+    def leak() -> None:
+        abandon() if place == "task" else rota.current_job().step("read", abandon)
+
+    @site.app.task(keep_done=600)
+    def healthy() -> None:
+        may_finish.set()
+        collector.join()
+        commit_while_collecting(site)
+
+    collector = threading.Thread(target=collect, args=[SlowToClose])
+    first, second = leak.enqueue(), healthy.enqueue()
+    site.app.run(burst=True, concurrency=1)
+
+    assert (first.record().state, second.record().state, site.notes()) == ("dead", "done", ["committed"])
+    collect(Querying)
+    assert finalized == [["committed"]], "the protection ends with the generator"
+
+
 def test_a_generator_still_ends_as_soon_as_its_loop_does(site: Project) -> None:
     def rows() -> Iterator[None]:
         with transaction.atomic(site.alias):
