@@ -7,6 +7,7 @@ import re
 import signal
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 import psutil
@@ -412,3 +413,42 @@ def test_stop_signal_delivered_to_another_thread_is_handled(shell: Shell) -> Non
     shell.enqueue(1)
 
     assert "reason=signal" in shell.run("worker", "signalled").err
+
+
+def run_worker_in_test(shell: Shell, *args: str) -> Result:
+    shell.env |= {name: value for name, value in os.environ.items() if name.startswith("ROTA_")}
+    return shell.run("worker", "myapp.tasks", "--burst", *args)
+
+
+def test_a_tests_worker_refuses_the_real_store(shell: Shell) -> None:
+    write_tasks(shell)
+    shell.enqueue("real")
+
+    with rota.App().testing(f"sqlite:///{shell.directory}/test.db"):
+        result = run_worker_in_test(shell)
+
+    assert (result.code, shell.job_states()) == (ExitCode.USAGE, [("pending", 0)])
+    assert re.search(r"instead of the test's store .*test\.db.*--url", result.err)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("choice", ["--url", "ROTA_URL", "--url of another store", "memory", "after the test"])
+def test_a_tests_worker_runs_where_it_is_meant_to(shell: Shell, choice: str) -> None:
+    write_tasks(shell)
+    url, other_url = (f"sqlite:///{shell.directory}/{name}.db" for name in ("test", "other"))
+    with rota.App().testing("memory://?codec=json" if choice == "memory" else url), ExitStack() as stack:
+        if choice == "ROTA_URL":
+            shell.env["ROTA_URL"] = "sqlite:///./test.db?durability=normal"
+            stack.enter_context(rota.App().testing(other_url))
+        args = {"--url": ["--url", url], "--url of another store": ["--url", shell.url]}.get(choice, [])
+        result = None if choice == "after the test" else run_worker_in_test(shell, *args)
+
+    assert (result or run_worker_in_test(shell)).code == 0
+
+
+@pytest.mark.long
+def test_a_tests_worker_refuses_another_schema_of_the_tests_database(shell: Shell, empty_postgres_url: str) -> None:
+    write_tasks(shell, repr(empty_postgres_url))
+
+    with rota.App().testing(f"{empty_postgres_url}?schema=test"):
+        assert "instead of the test's store" in run_worker_in_test(shell).err

@@ -27,6 +27,7 @@ from rota.contrib.django.config import rota_aliases
 from rota.contrib.django.framework import task_backends
 from rota.contrib.django.testing import is_test_run
 from rota.errors import RotaError
+from rota.testing.workers import check_store
 
 _RUN_OPTIONS = ("queues", "concurrency", "burst", "max_jobs", "max_memory", "grace", "health", "worker_id")
 
@@ -41,6 +42,7 @@ class Command(BaseCommand):
         """Declare the worker's options."""
         add = parser.add_argument
         add("--backend", metavar="ALIAS", help="The entry in TASKS to use, if several are Rota backends.")
+        add("--url", help="Use this store instead of the one in the settings.")
         add("--queue", action="append", dest="queues", metavar="NAME", help="Serve only this queue. Repeatable.")
         add("--concurrency", type=int, metavar="N", help="Number of jobs to run at once in each queue.")
         add("--burst", action="store_true", help="Exit when no job is ready.")
@@ -93,9 +95,13 @@ class Command(BaseCommand):
             if not task_backends[app.alias].queues:
                 # An empty QUEUES setting allows any queue name.
                 app.serve_django_tasks(options["queues"] or ())
+            if options["url"] is not None:
+                app.bind(options["url"])
             if not is_test_run():  # A test gets its own store on purpose.
-                if len(rota_aliases()) == 1:  # Otherwise the variable may be meant for another backend.
-                    warn_if_variable_is_ignored(app, StoreUrl(None), "Django")
+                if options["url"] is None:
+                    check_store(registry(app).binding)
+                    if len(rota_aliases()) == 1:  # Otherwise the variable may be meant for another backend.
+                        warn_if_variable_is_ignored(app, StoreUrl(None), "Django")
                 announce_store(app, quiet=options["quiet"] or options["verbosity"] == 0)
             if self._owns_process and not options["reload"]:
                 # Import first, because `exit_at_deadline` starts a thread. A module that calls gevent's `patch_all`
