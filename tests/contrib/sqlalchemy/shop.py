@@ -28,6 +28,7 @@ class Shop:
         self.is_sqlite = url.startswith("sqlite")
         self.url = make_url(url).set(drivername="sqlite" if self.is_sqlite else "postgresql+psycopg", query={})
         self.engine = create_engine(self.url)
+        self.connect_args: dict[str, Any] = {}
         self.error = ""
         self._outages = [ConnectionError("the warehouse is restarting")]
 

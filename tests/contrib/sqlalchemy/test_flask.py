@@ -201,3 +201,19 @@ def test_a_hook_has_its_own_context(shop: Shop, db: Any) -> None:
 def test_a_factory_is_refused() -> None:
     with pytest.raises(TypeError, match="must be a Flask app"):
         install(rota.App("memory://"), lambda: Flask(__name__))  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
+@pytest.mark.parametrize(("task_writes", "state"), [(False, "done"), (True, "dead")])
+def test_a_steps_query_does_not_block_its_checkpoint(
+    shop: Shop, web: Flask, db: Any, task_writes: bool, state: str
+) -> None:
+    def flow() -> None:
+        if task_writes:
+            add(db, "task")
+        rota.current_job().step("count", lambda: db.session.query(Order).count())
+
+    with web.app_context():
+        begin_immediately(db.engine)
+    assert shop.run(flow) == (state, [])
+    assert ("the task's writes hold SQLite's lock" in shop.error) == task_writes
