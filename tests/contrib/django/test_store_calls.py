@@ -94,7 +94,7 @@ def test_an_ack_follows_an_earlier_write(site: Project, write: str, in_batch: bo
     with block(site, commits):
         events.publish("other", "billed") if write == "publish" else site.app.by_name("bill").enqueue()
         answer = events.ack_batch([lease]) if in_batch else events.ack(lease)
-        assert payloads(site, "orders") == ["created"]
+        assert site.store.queue("orders").stats().processing == 1
     assert ("created" in payloads(site, "orders")) != commits
     if commits:
         assert answer == 1
@@ -212,7 +212,8 @@ def test_a_notification_waits_for_the_commit(site: Project) -> None:
 def test_a_postponed_id_works_after_the_commit(site: Project) -> None:
     queue, task = site.store.queue(), site.app.task(lambda: None, name="note")
     with block(site):
-        job_id, others = queue.enqueue("report"), queue.enqueue_many(["a", "b"])
+        job_id = queue.enqueue("report", unique_key="report")
+        others = queue.enqueue_many([rota.JobSpec(key, unique_key=key) for key in "ab"])
         with pytest.raises(RuntimeError, match="has not committed"):
             queue.get_job(job_id)
     assert (int(job_id), f"{job_id:03}", str(job_id), list(others), len(others)) == (1, "001", "1", [2, 3], 2)
