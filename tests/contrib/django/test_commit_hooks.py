@@ -100,7 +100,7 @@ def test_robust_hooks_and_their_own_blocks_work_as_in_django(site: Project) -> N
         site.connection.on_commit(fail, robust=True)
         site.connection.on_commit(nested)
         queue.enqueue("last")
-    assert payloads(site, "raw") == ["nested", "last"]
+    assert payloads(site, "raw") == ["last", "nested"]  # In the order of the calls, which reserve their IDs.
 
 
 def test_a_missing_hook_runner_is_named_before_the_commit(site: Project) -> None:

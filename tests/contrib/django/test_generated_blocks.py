@@ -1,13 +1,15 @@
 """In random nested `atomic` blocks, the store ends up with exactly the writes of the blocks that committed.
 
 The oracle is a stack of lists, one for each open block. A block hands its effects to its parent when it ends normally,
-and drops them otherwise. Contract: X4.
+and drops them otherwise. A read must agree with the effects on the stack, or with a separate store, refuse exactly if
+it names something that they change. Contract: X4.
 """
 
 from __future__ import annotations
 
 import itertools
 import random
+from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any, NamedTuple
@@ -23,13 +25,16 @@ from .stores import STORES, project_with
 
 TRANSACTIONS = 60
 MAX_DEPTH = 4
-WRITES = ("task", "django task", "publish", "async publish", "signal")
-NUMBER = rota.Signal("number", int)
+KEYS = ("a", "b", "c")
+KEYED_WRITES = ("replace", "cancel", "update", "put schedule", "delete schedule")
+WRITES = ("task", "django task", "enqueue", "publish", "async publish", "signal", *KEYED_WRITES)
+HOOKS = ("hook", "failing hook")
 
 
 class Effect(NamedTuple):
     kind: str
     number: int
+    key: str | None = None
 
 
 class Abort(Exception):
@@ -51,6 +56,9 @@ class Program:
         self.recipient = self.task.using(queue="mails").enqueue(-1)
         self.events, self.inbox = site.store.transport("events"), site.store.queue("inbox")
         self.inbox.enqueue("holder", unique_key="taken", delay=3600)
+        self.reminders = site.store.queue("reminders")
+        self.holders: dict[str, int | None] = {}
+        self.ids: dict[int, int] = {}
         self.numbers = itertools.count()
         self.blocks: list[list[Effect]] = []
         self.committed: list[Effect] = []
@@ -62,6 +70,7 @@ class Program:
         self.inbox.enqueue_many([next(self.numbers) for _ in range(2)])
         self.jobs = self.inbox.claim_batch(n=2)
         self.claimed += [job.payload for job in self.jobs]
+        self.holders = {key: self.reminders.find_key(key) for key in KEYS}
         self.blocks, self.hooks_run, self.has_tried_write, raised = [[]], [], False, None
         try:
             self.run_block()
@@ -71,20 +80,14 @@ class Program:
         self.committed += effects
 
         errors = {"failing hook": HookError} | ({"duplicate": rota.DuplicateJob} if self.is_separate else {})
-        assert raised is next((errors[kind] for kind, _ in effects if kind in errors), None), effects
+        assert raised is next((errors[kind] for kind, *_ in effects if kind in errors), None), effects
         until_failure = itertools.takewhile(lambda effect: effect.kind != "failing hook", effects)
-        assert self.hooks_run == [number for kind, number in until_failure if kind == "hook"], effects
+        assert self.hooks_run == [number for kind, number, _ in until_failure if kind == "hook"], effects
 
     def run_block(self) -> None:
         ending = self.rng.choice(["commit", "commit", "commit", "raise", "set_rollback"])
         with suppress(Abort), transaction.atomic(using=self.site.alias):
-            self.blocks.append([])
-            for _ in range(self.rng.randint(1, 5)):
-                if len(self.blocks) <= MAX_DEPTH and self.rng.random() < 0.25:
-                    self.run_block()
-                else:
-                    self.act(self.rng.choice([*WRITES, "ack", "ack", "hook", "failing hook", "duplicate"]))
-            effects = self.blocks.pop()
+            effects = self.run_body()
             if ending == "commit":
                 self.blocks[-1] += effects
             elif ending == "raise":
@@ -92,18 +95,53 @@ class Program:
             else:
                 transaction.set_rollback(True, using=self.site.alias)
 
+    def run_savepoint(self) -> None:
+        savepoint = self.site.connection.savepoint()
+        effects = self.run_body()
+        if self.rng.random() < 0.5:
+            transaction.savepoint_commit(savepoint, using=self.site.alias)
+            self.blocks[-1] += effects
+        else:
+            transaction.savepoint_rollback(savepoint, using=self.site.alias)
+            self.blocks[-1] += [effect for effect in effects if effect.kind in HOOKS]  # Django keeps those.
+
+    def run_body(self) -> list[Effect]:
+        self.blocks.append([])
+        for _ in range(self.rng.randint(1, 6)):
+            if len(self.blocks) <= MAX_DEPTH and self.rng.random() < 0.2:
+                self.rng.choice([self.run_block, self.run_savepoint])()
+            else:
+                self.act(self.rng.choice([*WRITES, *HOOKS, "replace", "replace", "ack", "ack", "duplicate"]))
+            if self.rng.random() < 0.5:
+                self.read(self.rng.choice(KEYS))
+        return self.blocks.pop()
+
     def act(self, kind: str) -> None:
         if kind == "ack":
             self.ack()
             return
-        number = next(self.numbers)
+        number, key = next(self.numbers), self.rng.choice(KEYS)
         match kind:
+            case "replace":
+                self.reminders.enqueue(number, group=key, unique_key=key, on_conflict="replace")
+            case "cancel" | "update":
+                if not self.change_reminder(kind, key, number):
+                    return
+            case "put schedule":
+                self.site.store.schedules.put(key, "@daily", rota.JobSpec(number, queue="reports"))
+            case "delete schedule":
+                self.site.store.schedules.delete(key)
+            case "enqueue":
+                self.ids[number] = self.site.store.queue().enqueue({"number": number})
+                is_proxy = self.is_separate and bool(self.uncommitted("task", "django task"))
+                assert isinstance(self.ids[number], int) != is_proxy
             case "task":
                 self.task.enqueue(number)
             case "django task":
                 self.site.jobs.add.enqueue(number)
             case "publish":
-                self.events.publish("group", number)
+                self.ids[number] = self.events.publish("group", number)
+                assert type(self.ids[number]) is int
             case "async publish":
                 async_to_sync(self.site.store.as_async().transport("events").publish)("group", number)
             case "signal" if number % 2:
@@ -117,11 +155,60 @@ class Program:
             case "duplicate":
                 with nullcontext() if self.is_separate else pytest.raises(rota.DuplicateJob):
                     self.inbox.enqueue(number, unique_key="taken", on_conflict="raise")
-        self.blocks[-1].append(Effect(kind, number))
+        self.blocks[-1].append(Effect(kind, number, key))
         self.has_tried_write |= kind in (*WRITES, "duplicate")
 
+    def uncommitted(self, *kinds: str, key: str | None = None) -> list[Effect]:
+        return [each for block in self.blocks for each in block if each.kind in kinds and key in (None, each.key)]
+
+    def change_reminder(self, kind: str, key: str, number: int) -> bool:
+        """Cancel or update the holder of a key, and return whether that became part of the block."""
+        is_changed = bool(self.uncommitted("replace", "cancel", "update", key=key))
+        if self.is_separate and is_changed:
+            if holder := self.holders[key]:
+                with pytest.raises(rota.TransactionError):
+                    self.reminders.update([holder], payload=number)
+            return False
+        # An update of a job that the block has not changed would be immediate.
+        if (holder := self.reminders.find_key(key)) is None or (kind == "update" and not is_changed):
+            return False
+        self.reminders.cancel(holder) if kind == "cancel" else self.reminders.update([holder], payload=number)
+        return True
+
+    def read(self, key: str) -> None:
+        store, queue = self.site.store, self.reminders
+        changes = self.uncommitted("replace", "cancel", "update")
+        own = [effect for effect in changes if effect.key == key]
+        committed, current = reminders(self.committed), reminders(self.committed + changes)
+
+        def check(call: Callable[[], object], expected: object, is_changed: object) -> None:
+            if self.is_separate and is_changed:
+                with pytest.raises(rota.TransactionError):
+                    call()
+            else:
+                assert call() == expected
+
+        def payload(job: rota.JobRecord | None) -> object:
+            return job and job.payload
+
+        check(lambda: (holder := queue.find_key(key)) and payload(queue.get_job(holder)), current.get(key), own)
+        check(lambda: bool(async_to_sync(store.as_async().queue(queue.name).find_key)(key)), key in current, own)
+        check(lambda: [job.payload for job in queue.jobs(group=key)], [current[key]] if key in current else [], own)
+        if (holder := self.holders[key]) is not None:
+            expected = None if any(effect.kind == "cancel" for effect in own) else current[key]
+            check(lambda: payload(queue.get_job(holder)), expected, own)
+            check(lambda: payload(store.get_job(holder)), expected, own)
+        assert {job.group: job.payload for job in queue.jobs()} == (committed if self.is_separate else current)
+        assert queue.stats().pending == len(committed)
+        if changes:
+            with pytest.raises(rota.TransactionError):
+                queue.purge()
+        own = self.uncommitted("put schedule", "delete schedule", key=key)
+        expected = schedules(self.committed + own).get(key)
+        check(lambda: (schedule := store.schedules.get(key)) and schedule.item.payload, expected, own)
+
     def ack(self) -> None:
-        has_write = any(kind in (*WRITES, "duplicate") for block in self.blocks for kind, _ in block)
+        has_write = bool(self.uncommitted(*WRITES, "duplicate"))
         # A write that was rolled back to a savepoint still holds SQLite's lock, which an immediate ack needs.
         is_locked = self.store == "sqlite" and self.has_tried_write
         if self.jobs and (has_write or not is_locked):
@@ -131,17 +218,34 @@ class Program:
 
     def check_store(self) -> None:
         def expected(*kinds: str) -> list[int]:
-            return [number for kind, number in self.committed if kind in kinds]
+            return [number for kind, number, _ in self.committed if kind in kinds]
 
         def stored(queue: str) -> list[Any]:
             return [job.payload for job in self.site.store.queue(queue).jobs(limit=10_000)]
 
         tasks = [payload["args"][0] if "args" in payload else payload["number"] for payload in stored("default")]
-        assert tasks == expected("task", "django task")
+        assert tasks == expected("task", "django task", "enqueue")
         assert stored("events") == expected("publish", "async publish")
         assert set(stored("inbox")) == {"holder", *self.claimed} - set(expected("ack"))
         steps = self.site.store.queue("mails").steps(self.recipient.id)
         assert sorted(step.value for step in steps) == expected("signal")
+        assert {job.group: job.payload for job in self.reminders.jobs()} == reminders(self.committed)
+        assert {each.name: each.item.payload for each in self.site.store.schedules.list()} == schedules(self.committed)
+        for number in set(expected("enqueue", "publish")) & self.ids.keys():
+            assert self.site.store.get_job(self.ids.pop(number)).payload in (number, {"number": number})
+
+
+def reminders(effects: list[Effect]) -> dict[str | None, int]:
+    return latest(effects, writes=("replace", "update"), deletion="cancel")
+
+
+def schedules(effects: list[Effect]) -> dict[str | None, int]:
+    return latest(effects, writes=("put schedule",), deletion="delete schedule")
+
+
+def latest(effects: list[Effect], writes: tuple[str, ...], deletion: str) -> dict[str | None, int]:
+    last = {effect.key: effect for effect in effects if effect.kind in (*writes, deletion)}
+    return {key: effect.number for key, effect in last.items() if effect.kind != deletion}
 
 
 def fail() -> None:
@@ -157,4 +261,4 @@ def test_the_store_has_exactly_the_writes_of_committed_blocks(
         for _ in range(TRANSACTIONS):
             program.run_transaction()
             program.check_store()
-        assert {kind for kind, _ in program.committed} >= {*WRITES, "ack", "hook", "failing hook"}
+        assert {effect.kind for effect in program.committed} >= {*WRITES, *HOOKS, "ack"} - {"update"}

@@ -72,6 +72,18 @@ def test_an_enqueue_names_what_a_transaction_lacks(site: Project, name: str) -> 
     assert site.store.queue("default").stats().pending == 0
 
 
+@pytest.mark.parametrize("name", ["savepoint_state", "run_on_commit", "commit_on_exit"])
+def test_an_enqueue_names_what_it_needs_to_follow_savepoints(site: Project, name: str) -> None:
+    with transaction.atomic(site.alias), without(site.connection, name), names(name):
+        site.store.queue().enqueue("mail")
+    assert site.store.queue().stats().pending == 0
+
+
+def test_a_savepoints_name_ends_with_its_number(site: Project) -> None:
+    with transaction.atomic(site.alias):
+        assert site.connection.savepoint().endswith(f"_x{site.connection.savepoint_state}")
+
+
 def assert_job_failed(site: Project, name: str, library: Any) -> None:
     (job,) = site.store.queue("default").jobs()
     assert f"{library.__version__} has no {name!r}" in str(job.last_error)
