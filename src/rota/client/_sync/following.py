@@ -68,7 +68,7 @@ def _read(queue: BoundQueue, trail: Trail, job_id: int, tx: Tx) -> JobRow | None
 def _is_foreign(trail: Trail, job: JobRow | None) -> bool:
     """Return whether a job is another task's.
 
-    A missing one still gets the write. In memory and on Redis, a transaction cannot read the jobs that it has enqueued.
+    A missing one still gets the write. On Redis, a transaction cannot read the jobs that it has enqueued.
     """
     return job is not None and not trail.is_trusted and not trail.has_name(job.name)
 
