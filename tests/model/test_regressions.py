@@ -281,3 +281,14 @@ def test_late_ack_sees_that_its_transaction_has_removed_the_expiry(transport: Ch
     )
 
     assert transport.inspect()["jobs"] == []
+
+
+def test_a_late_message_sets_the_priority_of_its_empty_group(transport: Checker) -> None:
+    """T2"""
+    transport.reserve({"job": 1, "group": "a"})
+    transport.enqueue(2, group="a")
+    transport.claim("worker")
+    transport.settle({"outcome": "ack", "job": 2})
+    transport.enqueue(1, group="a")
+    transport.enqueue(3, group="a", priority=1)
+    transport.inspect()

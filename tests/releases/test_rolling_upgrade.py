@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
+import psycopg
 import pytest
 
 import rota
+from support.reserved_ids import ids_of, reserve, store_reserved
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import is_empty
 
@@ -87,3 +91,75 @@ def test_an_old_worker_obeys_the_pause_of_the_store(fleet: Fleet) -> None:
         assert len(fleet.events()) == count
         store.resume()
         fleet.wait_for_work(OLD, "ada")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
+def test_old_processes_neither_take_nor_miss_a_reserved_id(fleet: Fleet) -> None:
+    """Contract: C10."""
+    shutil.copy(Path(__file__).with_name("numbering.py"), fleet.folder)
+
+    def lines(role: str) -> list[str]:
+        log = fleet.folder / f"{role}.log"
+        return log.read_text().split("\n")[:-1] if log.exists() else []
+
+    def wait_for_producer() -> None:
+        count = len(lines("producer"))
+        until(lambda: len(lines("producer")) > count + 2)
+
+    assert fleet.start(OLD, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+    producer, consumer = (fleet.start(OLD, "numbering.py", role) for role in ("producer", "consumer"))
+    until(lambda: lines("consumer"))
+    for version in NEW, OLD:  # The second must not bring its own functions back.
+        assert fleet.start(version, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+
+    with rota.open(fleet.url) as store:
+        queue, reserved = store.queue("numbers"), []
+        for _ in range(10):
+            jobs = reserve(queue, *[rota.JobSpec("reserved", group="ada")] * 3)
+            wait_for_producer()
+            assert store_reserved(queue, *jobs) == ids_of(jobs)
+            reserved += ids_of(jobs)
+        (fleet.folder / "stop producer").touch()
+        assert producer.wait(WAIT_TIMEOUT) == 0
+        until(lambda: is_empty(queue))
+    (fleet.folder / "stop consumer").touch()
+    assert consumer.wait(WAIT_TIMEOUT) == 0
+
+    issued = dict.fromkeys(map(int, lines("producer")), "old") | dict.fromkeys(reserved, "reserved")
+    assert len(issued) == len(lines("producer")) + len(reserved)
+    assert sorted(lines("consumer")) == sorted(f"{job_id} {payload}" for job_id, payload in issued.items())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["postgresql"])
+@pytest.mark.parametrize("table", ["queues", "unique_keys", "jobs"])
+def test_prepared_enqueues_that_are_under_way_survive_the_migration(fleet: Fleet, table: str) -> None:
+    """It changes the type of their variables. Each table holds them up at another point."""
+    job = """json_build_object('payload', '1', 'visibility', 1, 'backoff', 1, 'keep_done', 0, 'priority', 0,
+        'on_conflict', 'return', 'unique_key', gen_random_uuid())"""
+    calls = [
+        b"SELECT rota.enqueue('task', unique_key => gen_random_uuid()::text)",
+        f"SELECT ids[2] FROM rota.enqueue_jobs(NULL, 'default', json_build_array({job}, {job}), NULL, false)".encode(),
+    ]
+    waiting = """SELECT count(*) FROM pg_locks JOIN pg_database d ON d.oid = database
+        WHERE datname = current_database() AND relation = %s::regclass AND NOT granted"""
+    assert fleet.start(OLD, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+    with ThreadPoolExecutor() as threads, ExitStack() as stack:
+        blocker, *callers = (stack.enter_context(psycopg.connect(fleet.url, autocommit=True)) for _ in range(3))
+
+        def call(index: int) -> int:
+            return callers[index].execute(calls[index], prepare=True).fetchone()[0]
+
+        ids = [call(0), call(1)]
+        with blocker.transaction():
+            blocker.execute(f"LOCK TABLE rota.{table}".encode())
+            under_way = threads.map(call, [0, 1])
+            until(lambda: blocker.execute(waiting, (f"rota.{table}",)).fetchone() == (2,))
+            assert fleet.start(NEW, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+        ids += [*under_way, call(0), call(1)]
+
+    with rota.open(fleet.url) as store:
+        stored = [job.id for job in store.queue("default").jobs()]
+    assert len(stored) == 9
+    assert len(set(ids) & set(stored)) == 6

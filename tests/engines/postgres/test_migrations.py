@@ -15,6 +15,7 @@ from rota.errors import EngineBusy, EngineUnavailable, SchemaMismatch
 from support.databases import Databases
 from support.forks import PROCESSES
 from support.postgres import Server
+from support.reserved_ids import reserve, store_reserved
 from support.wait import until
 
 
@@ -294,7 +295,8 @@ def test_insert_only_role_can_enqueue(postgres_url: str) -> None:
                 queue = store.queue("mail")
                 queue.enqueue_many(rota.JobSpec(number, group="ada") for number in range(600))
                 queue.start_batch(["part"], rota.JobSpec("callback"))
-                assert queue.stats().pending == 601
+                store_reserved(queue, *reserve(queue, "reserved"))
+                assert queue.stats().pending == 602
         finally:
             connection.execute("DROP OWNED BY producer; DROP ROLE producer")
 

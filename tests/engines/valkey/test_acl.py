@@ -15,6 +15,7 @@ from rota import JobSpec
 from rota.cli import main
 from rota.model.rows import WorkerReport
 from rota.testing import ManualClock
+from support.reserved_ids import reserve, store_reserved
 from support.valkey import Server
 from support.wait import WAIT_TIMEOUT, until
 
@@ -79,7 +80,8 @@ def test_the_documented_user_is_denied_nothing(valkey_server: Server, valkey_url
         listener = store.listen("news", timeout=WAIT_TIMEOUT)
         queue = store.queue("mail", partitions=2)
         queue.enqueue("x")
-        assert queue.ack_batch(queue.claim_batch("worker", 5), "worker") == 1
+        store_reserved(queue, *reserve(queue, "y"))
+        assert queue.ack_batch(queue.claim_batch("worker", 5), "worker") == 2
         store.notify("news", "sent")
         assert next(listener) == "sent"
         assert valkey_server.execute("ACL", "LOG") == []

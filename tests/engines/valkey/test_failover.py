@@ -15,6 +15,7 @@ import redis
 
 import rota
 from rota.cli.commands.doctor import find_problems
+from support.reserved_ids import reserve
 from support.valkey import Sentinel, Server
 from support.wait import WAIT_TIMEOUT, until
 
@@ -57,6 +58,8 @@ def test_only_replicated_writes_are_confirmed(
         monkeypatch.setattr("rota.engines.valkey.executor.REPLICATION_TIMEOUT", 0.05)
         with pytest.raises(rota.OutcomeUnknown, match="0 of 1 replicas"):
             queue.enqueue("lost")
+        with pytest.raises(rota.EngineUnavailable, match="nothing was enqueued"):
+            reserve(queue, "refused")
 
         assert queue.stats().pending == 2
     assert payloads(replica) == ["confirmed"]

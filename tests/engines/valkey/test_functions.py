@@ -8,6 +8,7 @@ import pytest
 
 import rota
 from rota.engines.valkey.functions import MAX_IDLE_SECONDS, library_name
+from support.reserved_ids import reserve
 from support.valkey import Server
 
 
@@ -44,6 +45,8 @@ def test_workers_can_drain_a_server_that_is_out_of_memory(policy: str) -> None:
             server.execute("CONFIG", "SET", "maxmemory", 1_000_000)
             with pytest.raises(rota.EngineFull, match="maxmemory"):
                 queue.enqueue("rejected")
+            with pytest.raises(rota.EngineFull, match="maxmemory"):
+                reserve(queue, "rejected")
             assert store.diagnostics()["memory_usage"]["limit"] == 1_000_000
 
             first, second, third, *others = queue.claim_batch("worker", 1000)

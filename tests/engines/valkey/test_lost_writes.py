@@ -9,6 +9,7 @@ import redis
 
 import rota
 from rota.model.rows import Settlement
+from support.reserved_ids import ids_of, reserve
 from support.valkey import Server
 
 
@@ -21,7 +22,7 @@ def test_a_restored_snapshot_reuses_no_id_or_token() -> None:
             queue.enqueue_many(range(20))
             server.execute("SAVE")
             stale = queue.claim_batch("worker", 20)
-            lost = queue.enqueue_many(range(20))
+            lost = queue.enqueue_many(range(20)) + ids_of(reserve(queue, *range(20)))
             server.crash()
             server.start()
 

@@ -19,6 +19,7 @@ from rota.engines.valkey.partitions import hash_tags
 from rota.model.rows import ClaimRequest
 from rota.utils.timeouts import limit_replies
 from support.cli import Cli
+from support.reserved_ids import ids_of, reserve, store_reserved
 from support.valkey import Cluster, ClusterServer
 from support.wait import FOREVER, until
 from support.workers import WorkerThread, logged, record
@@ -329,3 +330,20 @@ def test_result_of_a_job_in_another_queue_needs_no_shard(
             # An ID alone may be that of a job which was routed to the shard.
             with pytest.raises(rota.EngineUnavailable):
                 task.get_result(gone.id).cancel()
+
+
+@pytest.mark.long
+def test_a_reserved_id_ties_its_job_to_a_shard(cluster: Cluster, victim: ClusterServer, lost: set[int]) -> None:
+    """Contract: C10."""
+    with rota.open(cluster.url(shard_timeout=3)) as store:
+        queue = store.queue("imports", partitions=16)
+        tied = until(lambda: [job for job in reserve(queue, "tied") if job.reserved_id % 16 in lost])
+        with down(victim):
+            with pytest.raises(rota.EngineUnavailable, match="unreachable"):
+                store_reserved(queue, *tied)
+            others = [job for _ in range(30) for job in reserve(queue, "elsewhere")]
+            assert [job_id for job in others for job_id in store_reserved(queue, job)] == ids_of(others)
+        until(lambda: not store.session.engine.unreachable_shards())
+
+        assert store_reserved(queue, *tied) == ids_of(tied)
+        assert queue.stats().pending == 31
