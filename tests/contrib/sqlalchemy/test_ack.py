@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -108,6 +108,23 @@ def test_the_ack_waits_for_an_outer_middlewares_commit(shop: Shop, ledger: sa.En
             own().execute(sa.insert(Entry))
 
     assert (shop.run(book), count_entries(ledger)) == (("done", ["booked", "booked"]), 1)
+
+
+@pytest.mark.parametrize("kind", ["session", "connection", "installed"])
+def test_an_ack_in_the_tasks_transaction_follows_the_other_databases_commit(
+    shop: Shop, ledger: sa.Engine, kind: str
+) -> None:
+    entries, db = install(shop.app, ledger), install(shop.app, shop.engine)
+    opens: Any = {"session": sessionmaker(shop.engine).begin, "connection": shop.engine.begin}
+    fail_first_commit(shop, ledger)
+
+    def book() -> None:
+        entries().add(Entry())
+        with nullcontext(db()) if kind == "installed" else opens[kind]() as tx:
+            tx.execute(sa.insert(Order).values(status="booked"))
+            rota.current_job().ack(tx=tx)
+
+    assert (shop.run(book), count_entries(ledger)) == (("done", ["booked"]), 1)
 
 
 def test_an_installed_session_with_binds_commits_first(shop: Shop, ledger: sa.Engine) -> None:

@@ -198,6 +198,19 @@ def test_a_hook_has_its_own_context(shop: Shop, db: Any) -> None:
     assert shop.run(flow) == ("dead", ["hook"])
 
 
+def test_an_atomic_step_does_not_succeed_without_its_other_writes(shop: Shop, db: Any) -> None:
+    @rota.atomic(shop.engine.begin)
+    def book(connection: object) -> None:
+        db.session.add(Order(id=1, status="duplicate"))
+
+    def flow() -> None:
+        rota.current_job().step("book", book)
+
+    shop.add("new")
+    assert shop.run(flow) == ("dead", ["new"])
+    assert "must write through the session that it is passed" in shop.error
+
+
 def test_a_factory_is_refused() -> None:
     with pytest.raises(TypeError, match="must be a Flask app"):
         install(rota.App("memory://"), lambda: Flask(__name__))  # type: ignore[arg-type]

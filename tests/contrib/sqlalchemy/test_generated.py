@@ -123,14 +123,14 @@ def generate(rng: random.Random, setup: str) -> Program:
         lost_commits={rng.randrange(6): rng.random() < 0.5 for _ in range(rng.randint(0, 3))},
     )
     is_plain = True  # Parallel and failed steps have further rules once their task holds a lock or a write.
-    for kind in rng.choices(["step", "wait", "lock", "write"], [5, 2, 1, 1], k=rng.randint(0, 5)):
+    for kind in rng.choices(["step", "wait", "lock", "write"], [5, 2, 1, 2], k=rng.randint(0, 5)):
         if kind == "step":
             ending: Any = rng.choice(["done", "done", "flaky", "failed" if is_plain else "done"])
             is_parallel = is_plain and setup != "own ledger" and rng.random() < 0.25
             databases = DATABASES[:1] if setup == "own ledger" and rng.random() < 0.8 else DATABASES
             # A hand-written middleware does not roll back a step that fails.
             ending = "done" if setup == "own ledger" and databases == DATABASES else ending
-            program.actions.append(Step(writes(databases, 3), ending, is_parallel))
+            program.actions.append(Step(writes(databases, 3 if is_plain else 1), ending, is_parallel))
         elif kind == "wait":
             program.actions.append("wait")
         elif kind == "lock" and setup == "flask":

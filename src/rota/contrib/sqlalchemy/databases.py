@@ -84,8 +84,12 @@ def check_store_is_unlocked(job: Any, target: Target) -> None:
         raise UsageError(f"the task's writes hold SQLite's lock, which a step or wait needs: {MOVE_WRITES}")
 
 
-def locate(session: Session) -> set[tuple[object, ...]]:
+def locate(target: Target) -> set[tuple[object, ...]]:
     """Return the addresses of the databases that a session uses, or will use when it is flushed."""
-    mappers = {object_mapper(row) for row in [*session.new, *session.dirty, *session.deleted]}
-    urls = {bind.engine.url for bind in [*open_connections(session), *map(session.get_bind, mappers)]}
+    binds: list[Connection | Engine] = [*open_connections(target)]
+    if isinstance(target, Session):
+        binds += map(target.get_bind, {object_mapper(row) for row in [*target.new, *target.dirty, *target.deleted]})
+        if not binds and target.bind:  # That is where an ack through it would go.
+            binds.append(target.bind)
+    urls = {bind.engine.url for bind in binds}
     return {(url.host, url.port, os.path.realpath(url.database or "")) for url in urls}

@@ -8,7 +8,7 @@ from typing import Any
 from sqlalchemy import Connection
 from sqlalchemy.orm import Session
 
-from rota.contrib.sqlalchemy.activity import Snapshot, open_connections
+from rota.contrib.sqlalchemy.activity import Snapshot, Target, open_connections
 from rota.contrib.sqlalchemy.connections import needs_query
 from rota.tasks.participants import Participant
 
@@ -34,6 +34,13 @@ class SessionParticipant(Participant):
         if self.is_async and not can_await and any(map(needs_query, open_connections(target))):
             return True
         return Snapshot.of(target).has_writes
+
+
+def find_target(tx: object) -> Target | None:
+    """Return the `Session` or `Connection` behind a `tx=` argument, or None if it is another library's."""
+    if hasattr(tx, "session_factory") and callable(tx):
+        tx = tx()
+    return to_sync(tx) if isinstance(tx, Session | Connection) or hasattr(tx, "run_sync") else None
 
 
 def to_sync(value: Any) -> Any:
