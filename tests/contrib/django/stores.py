@@ -14,6 +14,8 @@ from .project import Project, project
 JOINED = ["sqlite", pytest.param("postgresql", marks=pytest.mark.long), "testing"]
 """Stores whose writes take part in Django's transaction."""
 STORES = [*JOINED, "separate"]
+SEPARATE_SERVERS = {"separate postgresql": "warm_postgres_url", "separate valkey": "valkey_url"}
+"""More separate stores, with the fixtures that provide them."""
 
 
 @contextmanager
@@ -25,6 +27,8 @@ def project_with(store: str, request: pytest.FixtureRequest) -> Iterator[Project
 
     url = request.getfixturevalue("warm_postgres_url") if store == "postgresql" else sqlite("project.db")
     options = {"url": sqlite("jobs.db")} if store == "separate" else {}
+    if server := SEPARATE_SERVERS.get(store):
+        options["url"] = request.getfixturevalue(server)
     with project(url, **options) as site, ExitStack() as stack:
         if store == "testing":
             site.clock = stack.enter_context(site.app.testing()).clock

@@ -21,7 +21,7 @@ from django.db import transaction
 import rota
 
 from .project import Project
-from .stores import STORES, project_with
+from .stores import SEPARATE_SERVERS, STORES, project_with
 
 TRANSACTIONS = 60
 MAX_DEPTH = 4
@@ -50,7 +50,7 @@ class Program:
 
     def __init__(self, site: Project, rng: random.Random, store: str) -> None:
         self.site, self.rng, self.store = site, rng, store
-        self.is_separate = store == "separate"
+        self.is_separate = store.startswith("separate")
         self.has_tried_write = False
         self.task = site.app.task(lambda number: None, name="note")
         self.recipient = self.task.using(queue="mails").enqueue(-1)
@@ -252,7 +252,7 @@ def fail() -> None:
     raise HookError
 
 
-@pytest.mark.parametrize("store", STORES)
+@pytest.mark.parametrize("store", [*STORES, *(pytest.param(each, marks=pytest.mark.long) for each in SEPARATE_SERVERS)])
 def test_the_store_has_exactly_the_writes_of_committed_blocks(
     store: str, seed: str, request: pytest.FixtureRequest
 ) -> None:

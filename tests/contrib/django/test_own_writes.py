@@ -12,13 +12,15 @@ from typing import Any
 
 import pytest
 from asgiref.sync import async_to_sync
-from django.db import transaction
+from django.core.handlers.base import BaseHandler
+from django.db import connections, transaction
+from django.http import JsonResponse
 from django.test import TestCase
 
 import rota
 from rota.contrib.django.framework import TaskResultDoesNotExist
 
-from .project import Project, project
+from .project import Project, database_settings, project
 from .stores import JOINED, STORES, payloads, project_with
 
 with_joined_store = pytest.mark.parametrize("site", JOINED, indirect=True)
@@ -258,7 +260,41 @@ def test_an_uncommitted_django_task_has_no_result(site: Project) -> None:
     assert site.backend.get_result(result.id).args == [1]
 
 
+@pytest.fixture
+def other_database(tmp_path: Path) -> Iterator[str]:
+    """The alias of a database without jobs, which precedes the project's in `DATABASES` if it is requested first."""
+    settings = {"default": {}, "other": database_settings(f"sqlite:///{tmp_path}/other.db")}
+    connections.settings["other"] = connections.configure_settings(settings)["other"]
+    yield "other"
+    connections["other"].close()
+    del connections["other"], connections.settings["other"]
+
+
+@with_joined_store
+def test_each_of_several_databases_has_its_own_writes(other_database: str, site: Project) -> None:
+    queue = site.store.queue("raw")
+    with transaction.atomic(using=other_database):
+        waiting = queue.enqueue("waiting")
+        with atomic(site):
+            joined = queue.enqueue("joined")
+            task = site.app.by_name("note").enqueue()
+            assert queue.get_job(joined).payload == "joined"
+            assert site.store.queue().get_job(task.id)
+            with refused():
+                queue.get_job(waiting)
+        assert payloads(site, "raw") == ["joined"]
+        with refused():
+            queue.purge()
+    assert [job.id for job in queue.jobs()] == [waiting, joined]
+
+
 # IDs
+
+
+def test_a_view_can_return_an_id_under_atomic_requests(site: Project) -> None:
+    site.connection.settings_dict["ATOMIC_REQUESTS"] = True
+    view = BaseHandler().make_view_atomic(lambda: JsonResponse({"id": site.store.queue().enqueue("export")}))
+    assert site.store.get_job(json.loads(view().content)["id"]).payload == "export"
 
 
 def test_ids_are_integers_at_once(site: Project) -> None:
