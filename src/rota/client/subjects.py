@@ -82,8 +82,9 @@ def of_new_batch(queue: str, jobs: Sequence[NewJob], batch: NewBatch) -> Subject
 
 def of_stored_jobs(queue: str, jobs: Sequence[JobRow | JobRecord]) -> Subjects:
     """Return the subjects through which a write can change these jobs."""
+    pending = [job for job in jobs if job.state == "pending"]  # Only these are replaced, or cancelled with a batch.
     return Subjects(
         jobs=[job.id for job in jobs],
-        replaced_keys=[(queue, job.unique_key) for job in jobs if job.unique_key],
-        batches=[job.batch for job in jobs if job.batch],
+        replaced_keys=[(queue, job.unique_key) for job in pending if job.unique_key],
+        batches=[job.batch for job in pending if job.batch],
     )

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import json
 import pickle
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
 import pytest
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 from django.core.handlers.base import BaseHandler
 from django.db import connections, transaction
 from django.http import JsonResponse
@@ -19,6 +21,7 @@ from django.test import TestCase
 
 import rota
 from rota.contrib.django.framework import TaskResultDoesNotExist
+from support.wait import WAIT_TIMEOUT
 
 from .project import Project, database_settings, project
 from .stores import JOINED, STORES, payloads, project_with
@@ -172,6 +175,31 @@ def test_a_separate_store_refuses_to_show_a_changed_job(site: Project, change: s
         assert len(queue.jobs()) == len(site.store.search("key")) == 1
         assert (queue.find_key("other"), queue.jobs(group="initech"), queue.get_job(999)) == (None, [], None)
         transaction.set_rollback(True, using=site.alias)
+
+
+@with_separate_store
+def test_a_replacement_does_not_hide_the_keys_earlier_holder(site: Project) -> None:
+    queue = site.store.queue("raw")
+    running = queue.enqueue("old", unique_key="key", on_conflict="replace")
+    queue.claim_one()
+    with atomic(site):
+        queue.enqueue("new", unique_key="key", on_conflict="replace")
+        assert queue.get_job(running).payload == "old"
+
+
+@with_separate_store
+def test_an_async_read_does_not_wait_for_a_block_that_has_no_writes(site: Project) -> None:
+    queue, has_read = site.store.as_async().queue("raw"), threading.Event()
+
+    async def view() -> bool:
+        query = asyncio.ensure_future(sync_to_async(has_read.wait)(WAIT_TIMEOUT))
+        await asyncio.sleep(0)
+        await queue.find_key("key")
+        has_read.set()
+        return bool(await query)
+
+    with atomic(site):
+        assert async_to_sync(view)()
 
 
 @with_joined_store
