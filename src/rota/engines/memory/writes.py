@@ -117,7 +117,10 @@ class WriteSet:
 
     def last_id(self, queue: QueueState, group: str) -> int:
         """Return the highest ID that was staged in an ordered group, or 0."""
-        return next(filter(None, (writes.last_ids.get((queue.name, group)) for writes in self.lineage())), 0)
+        for writes in self.lineage():
+            if job_id := writes.last_ids.get((queue.name, group)):
+                return job_id
+        return 0
 
     def join_group(self, queue: QueueState, job: Job) -> None:
         """Record that a job has been staged in its group."""
@@ -130,8 +133,11 @@ class WriteSet:
 
     def new_checkpoints(self, queue_name: str, job_id: int) -> dict[str, str]:
         """Return the values of a job's staged checkpoints by name. Unlike `read`, this ignores others' locks."""
-        resource: Resource = "checkpoints", queue_name, job_id
-        return next((writes.versions[resource] for writes in self.lineage() if resource in writes.versions), {})
+        for writes in self.lineage():
+            staged: dict[str, str] | None = writes.versions.get(("checkpoints", queue_name, job_id))
+            if staged:
+                return staged
+        return {}
 
     def has_checkpoint(self, queue: QueueState, job_id: int, name: str) -> bool:
         """Return whether a job has a checkpoint, committed or staged."""
