@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.model.checkpoints import STARTED
 from rota.model.rows import JobRow, JobUpdate, RowFilter, Settlement
 from rota.testing import ManualClock
 
@@ -68,7 +69,7 @@ class Queues:
                 lambda: len(engine.update([update])),
                 lambda: len(engine.update([update], NAMES[1 - side])),
                 lambda: len(engine.update([update], NAMES[1 - side])),
-                lambda: engine.signal(row.id, "go", "1"),
+                lambda: engine.signal(row.id, STARTED, "1"),
                 lambda: engine.request_cancel(row.id),
             ]
         with suppress(rota.DuplicateJob):
