@@ -247,6 +247,8 @@ def test_an_enqueue_does_not_overtake_the_cancellation_that_frees_its_key(site: 
         queue.enqueue("other", unique_key="other")
         with refused():
             queue.enqueue("new", unique_key="key")
+        with refused():
+            site.app.by_name("note").using(queue="raw", unique_key="key").enqueue()
 
 
 @pytest.mark.parametrize("what", ["job", "task", "event", "schedule", "callback"])

@@ -18,9 +18,12 @@ from rota.client.subjects import Subjects
 from rota.contrib.django import testing
 from rota.utils.django import django_internals
 
-# Only its hooks keep a journal alive, so this is empty unless some thread has uncommitted writes. A key has the
-# `id` of its connection, which would otherwise never be freed if it was abandoned inside a block.
-_journals: weakref.WeakValueDictionary[tuple[int, str, bool], Journal] = weakref.WeakValueDictionary()
+type _Journals = weakref.WeakValueDictionary[tuple[int, str], Journal]
+
+# Only its hooks keep a journal alive, so these are empty unless some thread has uncommitted writes. A key has the `id`
+# of its connection, which would otherwise never be freed if it was abandoned inside a block.
+_joined: _Journals = weakref.WeakValueDictionary()
+_postponed: _Journals = weakref.WeakValueDictionary()
 
 
 class Journal:
@@ -85,16 +88,21 @@ class _Segment:
 
 def begin_write(connection: Any, store: Store, *, is_joined: bool, follows: bool = True) -> Journal:
     """Return the journal for a write that a connection's open block is about to make."""
-    key = id(connection), store.session.engine.store_id, is_joined
-    if (journal := _journals.get(key)) is None:
-        journal = _journals[key] = Journal(connection, is_joined)
+    journals, key = _joined if is_joined else _postponed, (id(connection), store.session.engine.store_id)
+    if (journal := journals.get(key)) is None:
+        journal = journals[key] = Journal(connection, is_joined)
     journal.begin_write(follows=follows)
     return journal
 
 
 def may_exist() -> bool:
     """Return False if no thread has uncommitted writes. This is much cheaper than finding the caller's connections."""
-    return bool(_journals)
+    return bool(_joined or _postponed)
+
+
+def may_have_postponed() -> bool:
+    """Like `may_exist`, for postponed writes only."""
+    return bool(_postponed)
 
 
 def find(store: Store) -> list[Journal]:
@@ -103,8 +111,8 @@ def find(store: Store) -> list[Journal]:
     return [
         journal
         for connection in connections.all(initialized_only=True)
-        for is_joined in (True, False)
-        if (journal := _journals.get((id(connection), store_id, is_joined))) and journal.refresh()
+        for journals in (_joined, _postponed)
+        if (journal := journals.get((id(connection), store_id))) and journal.refresh()
     ]
 
 
