@@ -105,6 +105,11 @@ def may_have_postponed() -> bool:
     return bool(_postponed)
 
 
+def is_any_open() -> bool:
+    """A stricter `may_exist`. It ignores a journal whose dropped hooks are still referred to, as by a traceback."""
+    return may_exist() and any(each.connection.in_atomic_block for each in (*_joined.values(), *_postponed.values()))
+
+
 def find(store: Store) -> list[Journal]:
     """Return the caller's journals that have uncommitted writes to a store, in the order of `DATABASES`."""
     store_id = store.session.engine.store_id
