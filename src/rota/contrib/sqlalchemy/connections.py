@@ -41,7 +41,7 @@ _WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
 _SCHEMA_CHANGE = re.compile(r"\s*(CREATE|ALTER|DROP|TRUNCATE|GRANT|REVOKE|COMMENT|REFRESH)\b", re.IGNORECASE)
 
 
-class State(IntEnum):
+class TxState(IntEnum):
     """What a transaction has done, in the order of how much its end matters."""
 
     READ = auto()
@@ -57,7 +57,7 @@ class State(IntEnum):
 class Status(NamedTuple):
     """A transaction's state, and a number that changes with each further write."""
 
-    state: State
+    state: TxState
     changes: int = 0
 
 
@@ -152,23 +152,23 @@ def read_status(connection: Connection, *, is_brief: bool = False) -> Status:
         return _ask_postgres(connection, log, _POSTGRES_BRIEF_STATUS if is_brief else _POSTGRES_STATUS)
     if driver := sqlite_driver(connection):
         if not driver.in_transaction:
-            return Status(State.READ)
+            return Status(TxState.READ)
         changes = driver.total_changes - log.sqlite_changes_before + log.schema_changes
         has_only_read = log.is_complete
     elif connection.dialect.name == "postgresql" or sqlalchemy_internals.is_autocommit(connection):
-        return Status(State.READ)
+        return Status(TxState.READ)
     else:
         changes, has_only_read = log.writes, log.has_only_selected
     if changes:
-        return Status(State.WRITTEN, changes)
-    return Status(State.READ if has_only_read else State.IN_USE)
+        return Status(TxState.WRITTEN, changes)
+    return Status(TxState.READ if has_only_read else TxState.IN_USE)
 
 
 def status_after_failure(connection: Connection) -> Status:
     """Return the status of a transaction that can no longer commit. The database cannot tell us what it had done."""
     log = ensure_log(connection)
     may_have_written = not log.has_only_selected if connection.dialect.name == "postgresql" else log.writes
-    return Status(State.ABORTED if may_have_written else State.IN_USE)
+    return Status(TxState.ABORTED if may_have_written else TxState.IN_USE)
 
 
 def _ask_postgres(connection: Connection, log: _Log, query: str) -> Status:
@@ -179,11 +179,11 @@ def _ask_postgres(connection: Connection, log: _Log, query: str) -> Status:
         if sqlstate(error) != _IN_FAILED_TRANSACTION:
             raise
         return status_after_failure(connection)
-    state = State[name]
+    state = TxState[name]
     # Our own query does not count, and its answer is better than what the statements suggest.
-    log.has_only_selected = state is State.READ or (had_only_selected and state is not State.WRITTEN)
-    if state is State.WRITTEN or (state is State.LOCKED and log.schema_changes):
-        return Status(State.WRITTEN, changes + log.schema_changes)
+    log.has_only_selected = state is TxState.READ or (had_only_selected and state is not TxState.WRITTEN)
+    if state is TxState.WRITTEN or (state is TxState.LOCKED and log.schema_changes):
+        return Status(TxState.WRITTEN, changes + log.schema_changes)
     return Status(state)
 
 

@@ -11,7 +11,7 @@ from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session, object_mapper
 
 from rota.contrib.sqlalchemy.activity import Target, open_connections
-from rota.contrib.sqlalchemy.connections import State, read_status, sqlite_driver, sqlstate
+from rota.contrib.sqlalchemy.connections import TxState, read_status, sqlite_driver, sqlstate
 from rota.errors import TransactionAborted, TransactionError
 from rota.tasks.workflows.definitions import UsageError
 
@@ -75,7 +75,7 @@ def find_store_transactions(job: Any, target: Target) -> list[Connection]:
 
 def has_written_to_store(job: Any, target: Target) -> bool:
     """Return whether uncommitted writes hold the lock of the store's SQLite file."""
-    return any(read_status(each).state is State.WRITTEN for each in find_store_transactions(job, target))
+    return any(read_status(each).state is TxState.WRITTEN for each in find_store_transactions(job, target))
 
 
 def check_store_is_unlocked(job: Any, target: Target) -> None:

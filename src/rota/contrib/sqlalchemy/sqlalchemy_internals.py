@@ -7,7 +7,7 @@ from functools import partial
 from sqlalchemy import Connection, GenerativeSelect
 from sqlalchemy.orm import SessionTransaction
 
-from rota.utils.django import private_names
+from rota.utils import private_names
 
 _read = partial(private_names.read, "SQLAlchemy")
 
