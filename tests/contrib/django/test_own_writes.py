@@ -251,6 +251,20 @@ def test_an_enqueue_does_not_overtake_the_cancellation_that_frees_its_key(site: 
             site.app.by_name("note").using(queue="raw", unique_key="key").enqueue()
 
 
+@with_joined_store
+def test_a_batch_ack_is_remembered_beside_a_waiting_write(site: Project) -> None:
+    queue = site.store.queue("raw")
+    result = site.app.by_name("note").using(queue="raw").enqueue()
+    claimed = queue.claim_batch(n=1)
+    batch = site.store.queue("other").start_batch([1], then=rota.JobSpec("callback"))
+    with atomic(site):
+        queue.enqueue("audit")
+        batch.cancel()
+        assert queue.ack_batch(claimed) == 1
+        record = result.record()
+        assert record is None or record.state == "done"
+
+
 @pytest.mark.parametrize("what", ["job", "task", "event", "schedule", "callback"])
 def test_erasing_a_group_with_something_new_is_refused(site: Project, what: str) -> None:
     store, item = site.store, rota.JobSpec(1, group="acme")
