@@ -8,7 +8,7 @@ import json
 import pickle
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -263,6 +263,28 @@ def test_a_batch_ack_is_remembered_beside_a_waiting_write(site: Project) -> None
         assert queue.ack_batch(claimed) == 1
         record = result.record()
         assert record is None or record.state == "done"
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_view_can_show_other_jobs_after_marking_its_block_for_rollback(site: Project, is_nested: bool) -> None:
+    queue = site.store.queue("raw")
+    old = queue.enqueue("old")
+    with atomic(site) if is_nested else nullcontext(), atomic(site):
+        queue.enqueue("new")
+        transaction.set_rollback(True, using=site.alias)
+        assert [job.id for job in queue.jobs()] == [queue.get_job(old).id]
+
+
+@with_database_store
+def test_a_nested_rollback_does_not_hide_the_outer_blocks_writes(site: Project) -> None:
+    queue = site.store.queue("raw")
+    with atomic(site):
+        job_id = queue.enqueue("kept")
+        with atomic(site):
+            transaction.set_rollback(True, using=site.alias)
+            with pytest.raises(rota.TransactionAborted):
+                queue.get_job(job_id)
+        assert queue.get_job(job_id)
 
 
 @pytest.mark.parametrize("what", ["job", "task", "event", "schedule", "callback"])

@@ -41,6 +41,11 @@ class Journal:
         """Whether any of the writes has followed the block by itself, rather than through `tx=`."""
         return self._segments[-1].has_followed
 
+    @property
+    def is_doomed(self) -> bool:
+        """Whether a block that is marked for rollback has all of the writes. Django allows no query until it ends."""
+        return self._segments[0].is_doomed(self.connection)
+
     def begin_write(self, *, follows: bool) -> None:
         """Prepare for `add`. Anything that can fail does so here, before the write has an effect."""
         is_open = self.refresh()
@@ -84,6 +89,13 @@ class _Segment:
             return False
         hooks = django_internals.commit_hooks(connection)
         return self._position < len(hooks) and hooks[self._position][1] is self._hook()
+
+    def is_doomed(self, connection: Any) -> bool:
+        if not connection.get_rollback():
+            return False
+        # A block without a savepoint passes its rollback on to the enclosing one.
+        savepoint = next(filter(None, reversed(django_internals.savepoint_ids(connection))), None)
+        return savepoint is None or django_internals.is_undone_by(connection, self._position, savepoint)
 
 
 def begin_write(connection: Any, store: Store, *, is_joined: bool, follows: bool = True) -> Journal:
