@@ -139,6 +139,8 @@ BY_ID: dict[str, Callable[[rota.Queue, int], object]] = {
     "get_job": lambda queue, job_id: queue.get_job(job_id),
     "result": lambda queue, job_id: queue.result(job_id),
     "watch": lambda queue, job_id: next(queue.watch(job_id)),
+    "steps": lambda queue, job_id: queue.steps(job_id),
+    "explain": lambda queue, job_id: queue.explain(job_id),
     "run_now": lambda queue, job_id: queue.run_now(job_id),
     "update": lambda queue, job_id: queue.update([job_id], priority=1),
     "update where": lambda queue, _: queue.update(where=rota.JobFilter(), priority=1),
@@ -214,15 +216,45 @@ def test_a_result_shows_the_blocks_change_to_its_committed_job(site: Project) ->
 
 
 @pytest.mark.parametrize("sender", ["queue", "result"])
-def test_a_signal_is_not_missed_or_overtaken(site: Project, sender: str) -> None:
-    queue, result = site.store.queue(), site.app.task(lambda: None, name="note").enqueue()
+def test_a_view_can_signal_a_workflow_and_then_show_it(
+    site: Project, sender: str, request: pytest.FixtureRequest
+) -> None:
+    @site.app.task
+    def order() -> bool:
+        return rota.current_job().receive(APPROVAL)
+
+    queue, result = site.store.queue(), order.enqueue()
+    site.drain()
+
+    def show() -> object:
+        with pytest.raises(TimeoutError):
+            queue.result(result.id)
+        steps = async_to_sync(site.store.as_async().queue().steps)(result.id)
+        return [(step.state, step.value) for step in steps], queue.explain(result.id).claimable
+
+    before = show()
     with atomic(site):
         result.send(APPROVAL, True) if sender == "result" else queue.signal(result.id, "approval", True)
-        assert queue.get_job(result.id)
-        for call in queue.steps, queue.explain, lambda job_id: queue.end_wait(job_id, "approval"):
-            with refused():
-                call(result.id)
-    assert [step.value for step in queue.steps(result.id)] == [True]
+        inside = show()
+        with refused():
+            queue.end_wait(result.id, "approval")
+    assert before != show()
+    assert inside == (before if request.node.callspec.params["site"] == "separate" else show())
+
+
+@with_joined_store
+def test_an_explanation_sees_the_blocks_changes_to_a_group(site: Project) -> None:
+    queue = site.store.queue("raw", max_running_per_group=1)
+    first, second = queue.enqueue_many([rota.JobSpec(1, group="acme"), rota.JobSpec(2, group="acme")])
+    with atomic(site):
+        queue.cancel(first)
+        third = queue.enqueue(3, group="acme")
+
+        def explain() -> object:
+            return [queue.explain(job_id).kind for job_id in (first, second, third)], queue.explain(group="acme").kind
+
+        inside = explain()
+    assert inside == explain()
 
 
 @with_joined_store

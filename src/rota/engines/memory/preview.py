@@ -9,17 +9,17 @@ from __future__ import annotations
 
 import heapq
 import sys
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 from operator import attrgetter
 from typing import Any
 
-from rota.engines.memory import enqueue, queries
+from rota.engines.memory import checkpoints, enqueue, queries
 from rota.engines.memory.models import Group, Job, KeyHolder
 from rota.engines.memory.state import QueueState, StoreState
 from rota.engines.memory.writes import WriteSet
 from rota.errors import EngineBusy
-from rota.model.rows import JobRow, RowFilter
+from rota.model.rows import CheckpointRow, ExplainInput, JobRow, RowFilter
 
 
 class Preview:
@@ -52,6 +52,23 @@ class Preview:
         """Count the pending and processing jobs of a group."""
         members = (each.groups[group].jobs for each in (queue, self._substitute(queue)) if group in each.groups)
         return sum(job not in self._copies for jobs in members for job in jobs.values())
+
+    def checkpoints(self, queue: QueueState, job_id: int, prefix: str) -> list[CheckpointRow]:
+        """Like `checkpoints.load`, for one job."""
+        is_changed = job_id in self._substitute(queue).checkpoints or queue.jobs.get(job_id) in self._copies
+        return checkpoints.load(self._store, self._substitute(queue) if is_changed else queue, [job_id], prefix)
+
+    def explain_input(self, queue: QueueState, job_id: int | None, group: str | None) -> ExplainInput:
+        """Like `queries.explain_input`. The preview must have all jobs."""
+        job = None if job_id is None else self.get(queue, job_id)
+        group = job.group if job else group
+        # The group's unchanged jobs decide which one is next too.
+        for member in queue.groups[group].jobs.values() if group in queue.groups else ():
+            if member not in self._copies:
+                self._copy(queue, member)
+        own = queries.explain_input(self._store, self._substitute(queue), job_id, group)
+        committed = queries.explain_input(self._writes.store, queue, None, group)
+        return committed._replace(job=job.to_row() if job else own.job, ahead=own.ahead, running=own.running)
 
     def _copy(self, queue: QueueState, job: Job) -> None:
         """Copy a job, with whatever else its steps consult."""
@@ -97,6 +114,19 @@ def list_jobs(
     """Return a page of matching jobs, and the cursor of the next page."""
     preview = Preview(writes, None if where.ids is None else set(where.ids))
     return queries.page(preview.scan(queue, where, after, newest_first), where, limit, brief)
+
+
+def load_checkpoints(
+    writes: WriteSet, queue: QueueState, job_ids: Sequence[int], prefix: str = ""
+) -> list[CheckpointRow]:
+    """Return the checkpoints of these jobs whose names start with a prefix."""
+    preview = Preview(writes, set(job_ids))
+    return [row for job_id in job_ids for row in preview.checkpoints(queue, job_id, prefix)]
+
+
+def explain_input(writes: WriteSet, queue: QueueState, job_id: int | None, group: str | None) -> ExplainInput:
+    """Return the state that decides whether a job, or a group's next job, can be claimed."""
+    return Preview(writes).explain_input(queue, job_id, group)
 
 
 def find_key(writes: WriteSet, queue: QueueState, unique_key: str) -> int | None:

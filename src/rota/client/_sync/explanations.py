@@ -1,0 +1,54 @@
+# Generated from _async/explanations.py by tools/generate.py. Do not edit.
+"""Collects the state that explains why a job is not running."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from rota.client import conversions
+from rota.client._sync import blocks, fleet, mismatches, repairs, runtime, workflows
+from rota.client.ambient import Block
+from rota.client.bound_queue import BoundQueue
+from rota.client.subjects import Subjects
+from rota.errors import EngineUnavailable
+from rota.model import rules
+from rota.model.rows import JobRow, RowFilter
+from rota.records import Explanation
+
+_SAMPLE_PAGE_SIZE = 100
+
+
+def explain(block: Block | None, context: BoundQueue, job_id: int | None, group: str | None) -> Explanation:
+    """Explain a job, or else a group's next job."""
+    if block and group and block.has_postponed(Subjects(queue_groups=[(context.name, group)])):
+        raise blocks.missed_write("explain", f"group {group!r}")
+    if block and job_id is not None:
+        blocks.get_job(block, context, job_id, "explain")
+    context, engine = blocks.reader(block, context), context.session.engine
+    state = runtime.call(engine, context.engine.explain_input, job_id, group)
+    if group is not None and state.job is None and state.group_pause is None:
+        state = state._replace(job=_earliest_job(context, group, state.now))
+    if (culprit := rules.find_culprit(state.group_pause)) is not None:
+        state = state._replace(culprit=runtime.call(engine, context.engine.get, culprit))
+    if state.job is not None and (wait := workflows.current_wait(context, state.job)):
+        state = state._replace(wait=wait, wait_signal=workflows.signal_of(context, wait))
+    elif state.job and state.job.state == "pending" and (mismatch := mismatches.of(context, state.job)):
+        state = repairs.diagnose_mismatch(context, state.job, mismatch, state)
+    if state.job is not None and state.job.state == "dead":
+        state = repairs.diagnose_death(context, state.job, state)
+    explanation = conversions.explanation(state, group)
+    # A job that is due would otherwise be promised a start when its pause or limit ends.
+    is_due = state.job is not None and state.job.state == "pending" and state.job.run_at <= state.now
+    if explanation.claimable or (is_due and group is None and explanation.until is not None):
+        with suppress(EngineUnavailable):  # In a cluster, the workers' reports may be on another node.
+            state = state._replace(conflict=fleet.find_conflict(context.session, context.name))
+    return conversions.explanation(state, group)
+
+
+def _earliest_job(context: BoundQueue, group: str, now: int) -> JobRow | None:
+    """Pick a job to represent a group that has none ready: the next one due, or else a running one."""
+    for where in RowFilter("pending", group), RowFilter("processing", group):
+        rows, _ = runtime.call(context.session.engine, context.engine.list_jobs, where, _SAMPLE_PAGE_SIZE, None)
+        if rows:
+            return min(rows, key=lambda row: (rules.is_expired(row.expires_at, now), row.run_at))
+    return None
