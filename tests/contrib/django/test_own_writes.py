@@ -319,6 +319,18 @@ def test_a_nested_rollback_does_not_hide_the_outer_blocks_writes(site: Project) 
         assert queue.get_job(job_id)
 
 
+@with_database_store
+def test_a_schedule_that_runs_on_the_blocks_own_connection_is_remembered(site: Project) -> None:
+    store = site.store
+    store.schedules.put("report", "@daily", rota.JobSpec(1, queue="reports", group="acme"))
+    with atomic(site):
+        job_id = store.schedules.run_now("report", tx=site.connection)
+        assert store.queue("reports").get_job(job_id)
+        for call in lambda: store.get_job(job_id), lambda: store.erase_group("acme"):
+            with refused():
+                call()
+
+
 @pytest.mark.parametrize("what", ["job", "task", "event", "schedule", "callback"])
 def test_erasing_a_group_with_something_new_is_refused(site: Project, what: str) -> None:
     store, item = site.store, rota.JobSpec(1, group="acme")
