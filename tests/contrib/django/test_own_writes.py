@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
@@ -21,6 +22,7 @@ from django.test import TestCase
 
 import rota
 from rota.contrib.django.framework import TaskResultDoesNotExist
+from rota.utils.django import django_internals
 from support.wait import WAIT_TIMEOUT
 
 from .project import Project, database_settings, project
@@ -470,6 +472,18 @@ def test_restarting_the_savepoint_counter_loses_no_job(site: Project) -> None:
         queue.enqueue("undone")
         transaction.savepoint_rollback(savepoint, using=site.alias)
     assert payloads(site, "raw") == ["kept"]
+
+
+def test_a_rollback_does_not_examine_every_earlier_write(site: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    queue, count = site.store.queue("raw"), Mock(wraps=django_internals.count_savepoints)
+    with atomic(site):
+        for number in range(20):
+            queue.enqueue(number)
+        with monkeypatch.context() as patch, atomic(site):
+            patch.setattr(django_internals, "count_savepoints", count)
+            transaction.set_rollback(True, using=site.alias)
+    assert count.call_count <= 1
+    assert len(queue.jobs()) == 20
 
 
 def test_a_cancellation_that_is_rolled_back_spares_the_children(site: Project) -> None:
