@@ -8,6 +8,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 import pytest
+from django.core.handlers.base import BaseHandler
 from django.test import Client, override_settings
 from django.urls import re_path
 
@@ -16,7 +17,7 @@ from rota.contrib.django import web
 from support.links import CRAFTED_SEGMENTS, targets
 from support.wait import WAIT_TIMEOUT
 
-from . import project  # noqa: F401 (configures Django)
+from .project import project
 
 
 @pytest.mark.long
@@ -51,3 +52,11 @@ def test_link_cannot_choose_the_mount_prefix() -> None:
                 paths += [f"/{segment}{route}", f"{route}{segment}"]
             for path in paths:
                 assert set(visit(path)) <= set(expected), path
+
+
+def test_atomic_requests_of_any_database_leave_the_dashboard_out(tmp_path: Path) -> None:
+    """On SQLite, that block can hold the lock that the dashboard's actions need."""
+    with project(f"sqlite:///{tmp_path}/project.db") as site:
+        site.connection.settings_dict["ATOMIC_REQUESTS"] = True
+        view = web.view()
+        assert BaseHandler().make_view_atomic(view) is view
