@@ -73,11 +73,11 @@ def of_new_jobs(queue: str, jobs: Sequence[NewJob], ids: Sequence[int] | None = 
     )
 
 
-def of_new_batch(queue: str, jobs: Sequence[NewJob], batch: NewBatch) -> Subjects:
+def of_new_batch(queue: str, jobs: Sequence[NewJob], batch: NewBatch, batch_id: int | None) -> Subjects:
     """Return what starting a batch changes. Without members, its callback is enqueued at once."""
-    if not jobs:
-        return of_new_jobs(batch.queue, [batch.callback])
-    return of_new_jobs(queue, jobs).union(Subjects(groups=[batch.callback.group] if batch.callback.group else ()))
+    enqueued = of_new_jobs(queue, jobs) if jobs else of_new_jobs(batch.queue, [batch.callback])
+    group = batch.callback.group
+    return enqueued.union(Subjects(groups=[group] if group else (), batches=[batch_id] if batch_id else ()))
 
 
 def of_stored_jobs(queue: str, jobs: Sequence[JobRow | JobRecord]) -> Subjects:

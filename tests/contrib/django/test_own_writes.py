@@ -333,6 +333,21 @@ def test_a_schedule_that_runs_on_the_blocks_own_connection_is_remembered(site: P
                 call()
 
 
+@with_joined_store
+def test_a_new_batch_is_not_reported_as_missing(site: Project) -> None:
+    store, callback = site.store, rota.JobSpec("callback")
+    old = store.queue().start_batch([1], then=callback)
+    with atomic(site):
+        item = site.app.by_name("note").item()
+        new = store.queue().start_batch([1], then=callback), site.app.start_batch([item], then=callback)
+        for batch in new:
+            with refused():
+                store.batch(batch.id)
+        assert store.batch(old.id)
+        assert store.batch(999) is None
+    assert all(store.batch(batch.id) for batch in new)
+
+
 @pytest.mark.parametrize("what", ["job", "task", "event", "schedule", "callback"])
 def test_erasing_a_group_with_something_new_is_refused(site: Project, what: str) -> None:
     store, item = site.store, rota.JobSpec(1, group="acme")
