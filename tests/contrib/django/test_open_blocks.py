@@ -557,6 +557,66 @@ def test_a_generator_that_outlives_a_slow_collection_spares_the_next_job(site: P
     assert finalized == [["committed"]], "the protection ends with the generator"
 
 
+def test_a_generator_whose_block_an_outer_one_has_exited_spares_other_jobs(site: Project) -> None:
+    """`atomic` exits whichever block is innermost, so here it takes the generator's and leaves its own open."""
+    is_abandoned, is_collected = threading.Event(), threading.Event()
+
+    def rows(owner: object) -> Iterator[object]:
+        with transaction.atomic(site.alias):
+            yield owner
+
+    @site.app.task(keep_done=600)
+    def leak() -> None:
+        with transaction.atomic(site.alias):
+            cycle: list[Any] = []
+            cycle.append(rows(cycle))
+            next(cycle[0])
+        del cycle
+        is_abandoned.set()
+        assert is_collected.wait(WAIT_TIMEOUT)
+
+    @site.app.task(keep_done=600)
+    def healthy() -> None:
+        assert is_abandoned.wait(WAIT_TIMEOUT)
+        try:
+            commit_while_collecting(site)
+        finally:
+            is_collected.set()
+
+    first, second = leak.enqueue(), healthy.enqueue()
+    site.app.run(burst=True)
+
+    assert (first.record().state, second.record().state, site.notes()) == ("dead", "done", ["committed"])
+
+
+@pytest.mark.parametrize("is_exhausted", [False, True])
+def test_a_generator_that_exits_its_own_blocks_leaves_finalizers_alone(site: Project, is_exhausted: bool) -> None:
+    """A decorator's block object lives as long as its function, so no protection may be tied to it."""
+    block, finalized = transaction.atomic(site.alias), []
+
+    class Querying:
+        def __del__(self) -> None:
+            finalized.append(site.notes())
+
+    def rows() -> Iterator[None]:
+        block(write)(site, "committed")
+        with block:
+            yield
+
+    def read() -> None:
+        list(rows()) if is_exhausted else next(rows())
+
+    site.app.task(read).enqueue()
+    site.app.drain()
+    gc.collect()
+    cycle: list[Any] = [Querying()]
+    cycle.append(cycle)
+    del cycle
+    gc.collect()
+
+    assert finalized == [["committed"]]
+
+
 def test_a_generator_still_ends_as_soon_as_its_loop_does(site: Project) -> None:
     def rows() -> Iterator[None]:
         with transaction.atomic(site.alias):

@@ -6,7 +6,6 @@ import contextlib
 import inspect
 import sys
 import weakref
-from collections.abc import Collection
 from contextvars import ContextVar
 from types import FrameType
 from typing import Any
@@ -15,11 +14,15 @@ from rota.utils.django import django_internals, finalizers
 
 
 class _Entry:
-    """Stands for one open block. Only its connection's `_Blocks` refers to it, so it is freed as the block exits."""
+    """Stands for one open block. Only its connection's `_Blocks` refers to it, so it is freed as the block exits.
 
-    def __init__(self, alias: str, *, is_in_generator: bool) -> None:
+    Attributes:
+        generator_id: Identifies the generator that entered the block, if one did, without keeping it alive.
+    """
+
+    def __init__(self, alias: str, generator_id: int | None) -> None:
         self.alias = alias
-        self.is_in_generator = is_in_generator
+        self.generator_id = generator_id
 
 
 _entered: ContextVar[tuple[weakref.ref[_Entry], ...]] = ContextVar("rota_entered_atomic_blocks", default=())
@@ -35,37 +38,27 @@ class _Blocks(list[Any]):
 
     def append(self, block: Any) -> None:
         super().append(block)
-        entry = _Entry(self._alias, is_in_generator=_is_in_generator(sys._getframe(1)))  # noqa: SLF001
-        self._entries.append(entry)
+        self._entries.append(entry := _Entry(self._alias, _running_generator_id()))
         _entered.set((*(each for each in _entered.get() if each()), weakref.ref(entry)))
-        if entry.is_in_generator:
+        if entry.generator_id is not None:
             finalizers.protect_while_alive(entry, self._alias)
 
     def pop(self, *index: Any) -> Any:
-        del self._entries[-1:]  # The blocks that were open before tracking began have none.
+        # The blocks that were open before tracking began have no entry.
+        generator_id = self._entries[-1].generator_id if self._entries else None
+        if generator_id is not None and generator_id != _running_generator_id():
+            # A guard or an enclosing `atomic` is exiting a suspended generator's block. That generator will exit it
+            # again whenever it is freed, which can be much later: even `gc.collect` does nothing while another thread
+            # is collecting. Until then, its `with` statement keeps the block object alive.
+            finalizers.protect_while_alive(self[-1], self._alias)
+        del self._entries[-1:]
         return super().pop(*index)
-
-    def outlast_generators(self, abandoned: Collection[Any]) -> None:
-        for block, entry in zip(reversed(self), reversed(self._entries), strict=False):
-            if entry.is_in_generator and block in abandoned:
-                finalizers.protect_while_alive(block, self._alias)
 
 
 def track(connection: Any, **kwargs: Any) -> None:
     """Track the blocks of a connection. Django starts a new list whenever it connects, so call this each time."""
     if not isinstance(django_internals.atomic_blocks(connection), _Blocks):
         django_internals.replace_atomic_blocks(connection, _Blocks(connection))
-
-
-def protect_until_generators_end(connection: Any, abandoned: Collection[Any]) -> None:
-    """Keep other jobs protected from the generators that hold these blocks, which are about to be exited by force.
-
-    Such a generator exits its block again whenever it is freed. That can be much later, because `gc.collect` does
-    nothing while another thread is collecting. Its `with` statement refers to the block until then, so the protection
-    lasts as long as the block object does.
-    """
-    if isinstance(open_blocks := django_internals.atomic_blocks(connection), _Blocks):
-        open_blocks.outlast_generators(abandoned)
 
 
 def forget_entered() -> None:
@@ -81,11 +74,12 @@ def find_entered() -> str | None:
     return next((entry.alias for each in _entered.get() if (entry := each())), None)
 
 
-def _is_in_generator(frame: FrameType | None) -> bool:
-    """Return whether a generator is on the stack, other than a `@contextmanager`, which a `with` statement will end."""
+def _running_generator_id() -> int | None:
+    """Identify the innermost generator on the stack, other than a `@contextmanager`, which a `with` will end."""
+    frame: FrameType | None = sys._getframe(1)  # noqa: SLF001
     while frame is not None:
         caller = frame.f_back
         if frame.f_code.co_flags & inspect.CO_GENERATOR and not (caller and caller.f_globals is vars(contextlib)):
-            return True
+            return id(frame.f_generator)
         frame = caller
-    return False
+    return None
