@@ -74,6 +74,17 @@ def test_a_long_store_transaction_is_a_lock_out(store: rota.Store, queue: Any, j
     assert job.ack()
 
 
+def test_watching_for_commits_is_no_lock_out(store: rota.Store, job: Any, clock: ManualClock) -> None:
+    """The notifier polls in the background, so its timing would decide whether a test's lease runs out."""
+    engine: Any = store.session.engine
+    with store.transaction():
+        for _ in range(11):
+            clock.advance(1)
+            assert engine.connections.writer.data_version() is None
+
+    assert not job.ack()
+
+
 @pytest.mark.parametrize("idle_for", [0, 11])
 def test_another_worker_waits_two_seconds_for_the_holder(
     open_store: OpenStore, job: Any, clock: ManualClock, lock_out: LockOut, idle_for: int

@@ -66,7 +66,7 @@ def begin(writer: Connection, thread: AsyncThreadPool) -> SqliteTransaction:
     forks.check()
     if (cooldown := writer.next_transaction_at - monotonic()) > 0:
         time.sleep(cooldown)
-    return writer.when_free(writer.file.busy_timeout, start)
+    return writer.when_free(writer.file.busy_timeout, start, is_write=True)
 
 
 class _CommitGuard:
