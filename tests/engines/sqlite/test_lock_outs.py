@@ -153,6 +153,21 @@ def test_frequent_short_lock_outs_let_a_crashed_workers_job_return(
     assert [each.id for each in claims if each] == [job.id]
 
 
+@pytest.mark.parametrize(("seconds", "is_claimed"), [(0.9, True), (30, False)])
+def test_an_idle_worker_forgives_a_missed_grace_period_only_after_a_long_lock_out(
+    queue: Any, job: Any, clock: ManualClock, lock_out: LockOut, seconds: float, is_claimed: bool
+) -> None:
+    """During an import in short transactions, each of its claims waits, and comes just after a lease has expired."""
+    clock.advance(10.1)
+    lock_out(queue, 0.9)
+    assert queue.claim_one("idle") is None
+
+    clock.advance(2.1)
+    lock_out(queue, seconds)
+
+    assert (queue.claim_one("idle") is not None) is is_claimed
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_worker_keeps_the_jobs_that_its_task_locks_out(path: Path, is_async: bool) -> None:

@@ -16,6 +16,8 @@ from rota.utils.units import SECOND
 
 MIN_DURATION = SECOND // 4
 """A shorter wait is ordinary contention."""
+SHORT_DURATION = SECOND
+"""The SQLite guide tells applications to keep the transactions of an import shorter than this."""
 GRACE = 2 * SECOND
 """Covers the second that a worker may wait between two attempts to renew, or between two polls."""
 MAX_GAP = 5 * SECOND
@@ -54,8 +56,7 @@ class LockOuts:
             cursor.execute(
                 _EXTEND_LEASES,
                 {
-                    # An idle worker asks for the lock only once a poll has shown it an expired lease.
-                    "earliest": self._first_refusal - GRACE,
+                    "earliest": self._estimated_start(),
                     # A lease that is about to run out needs time too. The margin is small after a short lock-out, or a
                     # series of those would keep topping up a crashed worker's leases.
                     "latest": now + min((now - self._first_refusal) // 4, GRACE),
@@ -66,6 +67,17 @@ class LockOuts:
             self._grace_ends_at, self.is_refused = now + GRACE, False
             cursor.execute("BEGIN IMMEDIATE")
         self.is_refused = False
+
+    def _estimated_start(self) -> int:
+        """Return when the lock-out may have begun.
+
+        An idle worker asks for the lock only once a poll has shown it an expired lease, so the lock may have been taken
+        well before the first refusal. But during an import in short transactions, that allowance would revive a
+        crashed worker's lease each time its grace period ended. So a short lock-out gets none right after another.
+        """
+        is_short = self._last_refusal - self._first_refusal < SHORT_DURATION
+        follows_another = self._first_refusal - self._grace_ends_at < MAX_GAP
+        return self._first_refusal if is_short and follows_another else self._first_refusal - GRACE
 
     def _continues(self, now: int) -> bool:
         return self.is_refused and now - self._last_refusal <= MAX_GAP
