@@ -300,3 +300,53 @@ def test_a_write_through_a_select_is_refused(shop: Shop, is_async: bool) -> None
 
     assert shop.run(flow) == ("dead", ["new"])
     assert "has uncommitted writes" in shop.error
+
+
+@pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
+@pytest.mark.parametrize("cause", ["no rows", "failed insert", "begin immediate", "no rows in a block"])
+def test_a_lock_without_a_write_does_not_block_the_checkpoint(shop: Shop, cause: str) -> None:
+    @shop.app.around
+    def own() -> Iterator[Session]:
+        with Session(shop.engine) as session, session.begin() if cause == "no rows in a block" else ExitStack():
+            yield session
+
+    def look() -> None:
+        if cause == "begin immediate":
+            own().get(Order, 1)
+        elif cause == "failed insert":
+            with suppress(sa.exc.IntegrityError):
+                own().execute(sa.insert(Order).values(id=1, status="again"))
+        else:
+            own().execute(sa.update(Order).filter_by(status="stale").values(status="expired"))
+
+    def flow() -> None:
+        look()
+        rota.current_job().step("look", look)
+
+    shop.add("new")
+    if cause == "begin immediate":
+        begin_immediately(shop.engine)
+    assert shop.run(flow, max_attempts=1) == ("dead" if cause == "no rows in a block" else "done", ["new"])
+    assert ("hold SQLite's lock" in shop.error) == (cause == "no rows in a block")
+
+
+def test_a_refused_parallel_step_gives_up_its_scoped_sessions_locks(shop: Shop) -> None:
+    sessions, used = scoped_session(sessionmaker(shop.engine)), []
+
+    @shop.app.around
+    def own() -> Iterator[Any]:
+        try:
+            yield sessions
+        finally:
+            sessions.remove()
+
+    def write() -> None:
+        used.append(sessions())
+        sessions.execute(sa.insert(Order).values(status="forgotten"))
+
+    def flow() -> None:
+        rota.current_job().parallel({"write": write, "no database": int})
+
+    with shop.app.testing() as shop.jobs:
+        assert shop.run(flow) == ("dead", [])
+    assert not used[0].in_transaction()

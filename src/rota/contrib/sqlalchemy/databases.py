@@ -10,8 +10,8 @@ from sqlalchemy import Connection, Engine, Text, cast, func, select
 from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session, object_mapper
 
-from rota.contrib.sqlalchemy.activity import Target, open_connections
-from rota.contrib.sqlalchemy.connections import TxState, read_status, sqlite_driver, sqlstate
+from rota.contrib.sqlalchemy.activity import Target, open_connections, release_connections
+from rota.contrib.sqlalchemy.connections import TxState, count_writing_statements, read_status, sqlite_driver, sqlstate
 from rota.errors import TransactionAborted, TransactionError
 from rota.tasks.workflows.definitions import UsageError
 
@@ -74,8 +74,20 @@ def find_store_transactions(job: Any, target: Target) -> list[Connection]:
 
 
 def has_written_to_store(job: Any, target: Target) -> bool:
-    """Return whether uncommitted writes hold the lock of the store's SQLite file."""
-    return any(read_status(each).state is TxState.WRITTEN for each in find_store_transactions(job, target))
+    """Return whether uncommitted writes hold the lock of the store's SQLite file, even if they have matched no row."""
+    return any(
+        count_writing_statements(each) or read_status(each).state is TxState.WRITTEN
+        for each in find_store_transactions(job, target)
+    )
+
+
+def release_store(job: Any, target: Target) -> None:
+    """End a session's transaction in the store's SQLite file, if it has changed nothing.
+
+    It may hold the write lock all the same: after `BEGIN IMMEDIATE`, a failed `INSERT` or an `UPDATE` of no rows.
+    """
+    if isinstance(target, Session) and find_store_transactions(job, target):
+        release_connections(target)
 
 
 def check_store_is_unlocked(job: Any, target: Target) -> None:
