@@ -12,6 +12,7 @@ import pytest
 from flask import Flask, g
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import text
+from sqlalchemy.exc import IntegrityError
 
 import rota
 from rota.contrib.flask import install
@@ -230,3 +231,17 @@ def test_a_steps_query_does_not_block_its_checkpoint(
         begin_immediately(db.engine)
     assert shop.run(flow) == (state, [])
     assert ("the task's writes hold SQLite's lock" in shop.error) == task_writes
+
+
+@pytest.mark.parametrize("status", ["added", "duplicate"])
+def test_a_step_can_begin_with_a_savepoint(shop: Shop, db: Any, status: str) -> None:
+    def get_or_create() -> None:
+        with suppress(IntegrityError), db.session.begin_nested():
+            db.session.add(Order(id=1 if status == "duplicate" else 9, status=status))
+        add(db, "step")
+
+    def flow() -> None:
+        rota.current_job().step("get or create", get_or_create)
+
+    shop.add("new")
+    assert shop.run(flow) == ("done", ["new", "step"] if status == "duplicate" else ["added", "new", "step"])

@@ -9,7 +9,7 @@ import pytest
 import sqlalchemy as sa
 from sqlalchemy.orm import Session
 
-from rota.contrib.sqlalchemy.sqlalchemy_internals import connections_of, is_autocommit, locks_rows
+from rota.contrib.sqlalchemy.sqlalchemy_internals import connections_of, is_autocommit, is_in_with_block, locks_rows
 
 from .shop import Order
 
@@ -22,6 +22,18 @@ def test_a_transaction_lists_each_of_its_connections_once() -> None:
         with session.begin_nested():
             used = [session.connection(), session.connection(bind_arguments={"mapper": Order})]
         assert connections_of(transaction) == used
+
+
+def test_a_session_tells_whether_it_is_in_a_with_block() -> None:
+    with Session() as session:
+        with session.begin():
+            with session.begin_nested():
+                pass
+            assert is_in_with_block(session)
+        with session.begin_nested():
+            pass
+        assert session.in_transaction()
+        assert not is_in_with_block(session)
 
 
 def test_a_select_tells_whether_it_locks_rows() -> None:
@@ -41,7 +53,12 @@ def test_a_connection_tells_whether_it_is_in_autocommit(level: str) -> None:
 
 @pytest.mark.parametrize(
     ("read", "name"),
-    [(connections_of, "_connections"), (locks_rows, "_for_update_arg"), (is_autocommit, "_is_autocommit_isolation")],
+    [
+        (connections_of, "_connections"),
+        (is_in_with_block, "_trans_context_manager"),
+        (locks_rows, "_for_update_arg"),
+        (is_autocommit, "_is_autocommit_isolation"),
+    ],
 )
 def test_a_missing_name_is_an_error(read: Callable[[Any], object], name: str) -> None:
     with pytest.raises(RuntimeError, match=f"SQLAlchemy {sa.__version__} has no '{name}'"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from sqlalchemy import Connection, GenerativeSelect
-from sqlalchemy.orm import SessionTransaction
+from sqlalchemy.orm import Session, SessionTransaction
 
 from rota.utils import private_names
 
@@ -20,6 +20,14 @@ def connections_of(transaction: SessionTransaction) -> list[Connection]:
     """
     # Each connection is listed twice: under itself and under its engine.
     return list(dict.fromkeys(connection for connection, *_ in _read(transaction, "_connections").values()))
+
+
+def is_in_with_block(session: Session) -> bool:
+    """Return whether a `with session.begin()` block is open.
+
+    The public `SessionTransaction.origin` is also `BEGIN` if `begin_nested` has started the transaction.
+    """
+    return _read(session, "_trans_context_manager") is not None
 
 
 def locks_rows(statement: GenerativeSelect) -> bool:
