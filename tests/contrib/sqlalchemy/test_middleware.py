@@ -253,7 +253,7 @@ def test_a_tasks_change_waits_for_the_end_of_steps_that_need_no_session(shop: Sh
     assert shop.run(flow) == ("done", ["new and mailed"])
 
 
-@pytest.mark.parametrize(("uses_db", "outcome"), [(False, ("done", ["own"])), (True, ("dead", ["own"]))])
+@pytest.mark.parametrize(("uses_db", "outcome"), [(False, ("done", ["own"])), (True, ("dead", []))])
 def test_an_atomic_step_writes_through_its_own_session(shop: Shop, db: Any, uses_db: bool, outcome: object) -> None:
     @rota.atomic(sessionmaker(shop.engine).begin)
     def book(session: Any) -> None:

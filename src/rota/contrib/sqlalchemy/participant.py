@@ -10,7 +10,7 @@ from sqlalchemy.orm import Session
 
 from rota.contrib.sqlalchemy.activity import Snapshot, Target, open_connections
 from rota.contrib.sqlalchemy.connections import needs_query
-from rota.tasks.participants import Participant
+from rota.tasks.participants import Participant, Step
 
 
 class SessionParticipant(Participant):
@@ -41,6 +41,20 @@ def find_target(tx: object) -> Target | None:
     if hasattr(tx, "session_factory") and callable(tx):
         tx = tx()
     return to_sync(tx) if isinstance(tx, Session | Connection) or hasattr(tx, "run_sync") else None
+
+
+def is_outside_atomic(step: Step, target: Target) -> bool:
+    """Return whether a session or connection is known to be no part of an atomic step's transaction.
+
+    Another library's transaction may be on the same connection, which shows only once it has committed.
+    """
+    atomic = find_target(step.atomic_tx)
+    return atomic is not None and _parts_of(atomic).isdisjoint(_parts_of(target))
+
+
+def _parts_of(target: Target) -> set[object]:
+    bind = getattr(target, "bind", None)
+    return {target, *open_connections(target), *([bind] if isinstance(bind, Connection) else [])}
 
 
 def to_sync(value: Any) -> Any:
