@@ -281,3 +281,13 @@ def test_a_job_that_does_not_use_its_session_makes_no_query(shop: Shop, ledger: 
     flow.enqueue()
 
     assert (shop.app.drain(), statements) == (1, [])
+
+
+@on_postgresql
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+def test_a_job_that_has_changed_rows_needs_no_query_to_tell(shop: Shop, driver: str) -> None:
+    engine = sa.create_engine(shop.url.set(drivername=f"postgresql+{driver}"), poolclass=sa.NullPool)
+    db, statements = install(shop.app, engine), record_statements(engine)
+
+    assert shop.run(lambda: db().add(Order(status="placed")), name="place") == ("done", ["placed"])
+    assert not [each for each in statements if "txid_current_if_assigned" in each]

@@ -36,6 +36,7 @@ FROM pg_locks WHERE pid = pg_backend_pid() AND locktype <> 'virtualxid' AND mode
 """
 _POSTGRES_BRIEF_STATUS = "SELECT CASE WHEN txid_current_if_assigned() IS NULL THEN 'IN_USE' ELSE 'WRITTEN' END, 0"
 _IN_FAILED_TRANSACTION = "25P02"
+_PQTRANS_INTRANS = 2
 
 _WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
 _SCHEMA_CHANGE = re.compile(r"\s*(CREATE|ALTER|DROP|TRUNCATE|GRANT|REVOKE|COMMENT|REFRESH)\b", re.IGNORECASE)
@@ -70,6 +71,7 @@ class _Log:
     has_only_selected: bool
     sqlite_changes_before: int = 0
     writes: int = 0
+    has_changed_rows: bool = False
     schema_changes: int = 0
     """These need a count of their own, because they change no rows."""
 
@@ -112,6 +114,7 @@ def _note_statement(connection: Connection, cursor: Any, sql: str, values: Any, 
         log.schema_changes += 1
     elif getattr(statement, "is_dml", False) or _WRITE.match(sql) or (not cursor.description and cursor.rowcount > 0):
         log.writes += 1
+        log.has_changed_rows |= cursor.rowcount > 0
 
 
 def count_writing_statements(connection: Connection) -> int:
@@ -137,6 +140,12 @@ def needs_query(connection: Connection) -> bool:
     return not connection.dialect.driver.startswith("psycopg") or bool(driver.info.transaction_status)
 
 
+def _is_known_healthy(connection: Connection) -> bool:
+    """Return whether psycopg reports an open transaction that has not failed. This takes no round trip."""
+    driver: Any = connection.connection.driver_connection
+    return connection.dialect.driver.startswith("psycopg") and driver.info.transaction_status == _PQTRANS_INTRANS
+
+
 def read_status(connection: Connection, *, is_brief: bool = False) -> Status:
     """Return the status of a connection's transaction.
 
@@ -148,6 +157,8 @@ def read_status(connection: Connection, *, is_brief: bool = False) -> Status:
     log = ensure_log(connection)
     if connection.invalidated:
         return status_after_failure(connection)
+    if is_brief and log.has_changed_rows and _is_known_healthy(connection):
+        return Status(TxState.WRITTEN)
     if needs_query(connection):
         return _ask_postgres(connection, log, _POSTGRES_BRIEF_STATUS if is_brief else _POSTGRES_STATUS)
     if driver := sqlite_driver(connection):
