@@ -19,7 +19,9 @@ import pytest
 import sqlalchemy as sa
 from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
+from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+from sqlalchemy.util import greenlet_spawn
 
 import rota
 import rota.contrib.flask
@@ -200,6 +202,12 @@ class Runner:
             return list(db.engines.values())
 
     def _set_up_database(self, name: Database, url: sa.URL) -> Any:
+        if self.program.setup == "async":
+            driver = "sqlite+aiosqlite" if url.drivername == "sqlite" else "postgresql+asyncpg"
+            async_engine = create_async_engine(url.set(drivername=driver), poolclass=sa.NullPool)
+            db = install(self.app, async_engine)
+            self.sessions[name] = lambda: db().sync_session
+            return async_engine.sync_engine
         engine = sa.create_engine(url)
 
         def own() -> Iterator[Session]:
@@ -253,8 +261,27 @@ class Runner:
         if self.program.setup == "flask":
             self.sessions["shop"]().commit()
 
+    async def async_task(self) -> None:
+        job = rota.current_job()
+        for number, action in enumerate(self.program.actions):
+            if isinstance(action, Step):
+                name, function = f"step {number}", partial(greenlet_spawn, self._step, action)
+                with suppress(rota.StepFailed) if action.ending == "failed" else ExitStack():
+                    await (job.aparallel({name: function}) if action.is_parallel else job.astep(name, function))
+            elif isinstance(action, Write):
+                self._write([action])
+            else:
+                await job.asleep(f"wait {number}", 60)
+        await greenlet_spawn(self._write, self.program.last_writes)
+        if self.program.is_flaky:
+            self._fail_once("task")
+
     def run(self, store_url: str) -> Any:
-        task = self.app.task(name="generated", backoff=0, max_attempts=20, keep_done=10**6)(lambda: self.task())
+        async def run_async() -> None:
+            await self.async_task()
+
+        function: Any = run_async if self.program.setup == "async" else lambda: self.task()
+        task = self.app.task(name="generated", backoff=0, max_attempts=20, keep_done=10**6)(function)
         with self.app.testing(store_url if self.program.is_store_in_shop else "memory://") as jobs:
             result = task.enqueue()
             while (record := result.record()).state not in ("done", "dead"):
@@ -294,7 +321,7 @@ def read_counts(engines: dict[Database, sa.Engine]) -> dict[int, int]:
     return counts
 
 
-@pytest.mark.parametrize("setup", ["install", "own ledger", "flask"])
+@pytest.mark.parametrize("setup", ["install", "async", "own ledger", "flask"])
 @pytest.mark.parametrize(
     "numbers", [range(10), pytest.param(range(10, 70), marks=pytest.mark.long)], ids=["few", "many"]
 )
