@@ -788,7 +788,6 @@ CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint L
 CREATE FUNCTION rota.cancel_children(p_now bigint, p_queue text, p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.check_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.checkpoint_values(p_queue text, p_id bigint, p_names json) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean, p_keep_dead bigint) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.claimed_checkpoints(p_queue text, p_id bigint) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
@@ -822,6 +821,10 @@ BEGIN
     v_job.unique_for := _private__checked_time(extract(epoch FROM unique_for), 'unique_for', false);
     v_job.on_conflict := coalesce(on_conflict, 'return');
     v_job.headers := _private__checked_headers(headers);
+    IF max_attempts = -2147483647 THEN
+        v_job.headers := coalesce(headers, '{}')
+            || jsonb_build_object('rota-default-attempts', 3 || ' ' || task);
+    END IF;
     v_job.visibility := 300000000;
     v_job.max_attempts := max_attempts;
     v_job.backoff := _private__checked_time(coalesce(extract(epoch FROM backoff), 5), 'backoff', false);
@@ -937,11 +940,9 @@ CREATE FUNCTION rota.request_cancel(p_now bigint, p_queue text, p_id bigint, p_f
 CREATE FUNCTION rota.reserve_ids(p_count bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_checkpoints(p_now bigint, p_queue text, p_rows json, p_skip_locked boolean) RETURNS text[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_output(p_now bigint, p_queue text, p_rows json, p_skip_locked boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.search_queues(p_now bigint, p_id bigint, p_name text) RETURNS TABLE(o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_skip_locked boolean, p_strict boolean, p_in_transaction boolean, OUT o_lost bigint[], OUT o_skipped bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.settle_jobs(p_now bigint, p_queue text, p_settlements json, p_skip_locked boolean, p_strict boolean, p_in_transaction boolean, OUT o_lost bigint[], OUT o_skipped bigint[], OUT o_exhausted bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sort_key(p_priority integer, p_time bigint, p_sequence bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
@@ -1150,7 +1151,6 @@ INSERT INTO rota.dirty_groups VALUES ('celery', 'celerydelayed', 9, NULL, false
 INSERT INTO rota.dirty_groups VALUES ('events', 'eventsbob', 43, NULL, true, 0, '{"0": [1800000033000000, 110]}', 1800000033000000);
 INSERT INTO rota.dirty_groups VALUES ('rota.bindings', 'rota.bindings12ae32cb1ec02d01eda3581b127c1fee', 7, NULL, false, 1, NULL, NULL);
 INSERT INTO rota.dirty_groups VALUES ('rota.bindings', 'rota.bindings207e03147c42bbcfede1f98159ba1335', 8, NULL, false, 1, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('rota.bindings', 'rota.bindingsschedule c15c2e281ec790d7 manual', 44, NULL, true, 0, NULL, NULL);
 INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 20, NULL, true, 0, '{"0": [1800000033000000, 90]}', 1800000033000000);
 INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 23, NULL, false, -1, NULL, NULL);
 INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 21, NULL, true, 0, '{"0": [1800000033000000, 91]}', 1800000033000000);
@@ -1178,7 +1178,7 @@ INSERT INTO rota.finished_jobs VALUES (63, 1800000000000000, 1800000000000000, 1
 TimeoutError: no answer', 'Traceback', '[{"at": 1800000031000000, "error": "Traceback\nTimeoutError: no answer", "attempt": 2, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'max attempts exceeded');
 INSERT INTO rota.finished_jobs VALUES (73, 1800000031000000, 1800000031000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603300000000000000000000000073, NULL, 1800000032000000, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"expired"', 'expired', 'expired', NULL, NULL, NULL, 'expired');
 INSERT INTO rota.finished_jobs VALUES (79, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 0, false, 'steps', 'dead', 180777603300000000000000000000000079, 'b', NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",0]', 'the step is wrong', 'the step is wrong', '[{"at": 1800000033000000, "error": "the step is wrong", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
-INSERT INTO rota.groups VALUES ('callsx', 47, 'calls', 4, 95, -19999819999996699999999999999999999999905, '{"3": [1800000033000000, 101]}', 1800000033100000, NULL);
+INSERT INTO rota.groups VALUES ('callsx', 46, 'calls', 4, 95, -19999819999996699999999999999999999999905, '{"3": [1800000033000000, 101]}', 1800000033100000, NULL);
 INSERT INTO rota.groups VALUES ('callsy', 30, 'calls', 4, 100, -29999819999996699999999999999999999999900, NULL, 0, NULL);
 INSERT INTO rota.groups VALUES ('eventsada', 42, 'events', 3, 103, 105, '{"0": [1800000033000000, 109]}', 0, NULL);
 INSERT INTO rota.groups VALUES ('eventsbob', 39, 'events', 3, 104, 104, NULL, 0, NULL);
@@ -1250,7 +1250,7 @@ INSERT INTO rota.limits VALUES ('group:calls', NULL, NULL, 100000, NULL, NULL, 
 INSERT INTO rota.limits VALUES ('group:callsx', 3, '10/s', 100000, 1, NULL, 0, 0, '{}');
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 6, 1, '099ce52b6acf8ca1', '2027-01-08 15:56:23.792826+00', false, '2027-01-08 15:56:23.619295+00', 16386);
+INSERT INTO rota.meta VALUES (true, 7, 4, 'fe2432b8abf27f63', '2027-01-08 16:41:39.074748+00', false, '2027-01-08 16:41:38.702995+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
 INSERT INTO rota.pauses VALUES ('rota.bindings', 'schedule c15c2e281ec790d7 manual', 1800000033000000, 1834560033000000, '131 1800000033000000');
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 79 died: the step is wrong');
@@ -1351,13 +1351,12 @@ INSERT INTO rota.scan_ranges VALUES ('920', 5, 0, 'parts', 'running', 1800000333
 INSERT INTO rota.scan_ranges VALUES ('921', 1, 0, 'parts', 'running', 180000033300000100000000000000000121, 180000033300000100000000000000000121);
 INSERT INTO rota.scan_ranges VALUES ('921', 1, 0, 'parts', 'running', 180000033300000100000000000000000122, 180000033300000100000000000000000122);
 INSERT INTO rota.scan_ranges VALUES ('925', 1, 0, 'mails', 'ready', 180000003300000000000000000000000131, 180000003300000000000000000000000131);
-INSERT INTO rota.scan_ranges VALUES ('926', 1, 0, 'rota.bindings', 'dirty_groups', 44, 44);
 INSERT INTO rota.scan_ranges VALUES ('930', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000134, 180000003300000000000000000000000134);
 INSERT INTO rota.scan_ranges VALUES ('933', 1, 0, 'invoices', 'running', 180000033300000100000000000000000134, 180000033300000100000000000000000134);
 INSERT INTO rota.scan_ranges VALUES ('934', 1, 0, 'invoices', 'running', 180000033300000100000000000000000134, 180000033300000100000000000000000134);
 INSERT INTO rota.scan_ranges VALUES ('935', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000136, 180000003300000000000000000000000136);
 INSERT INTO rota.scan_ranges VALUES ('937', 1, 0, 'invoices', 'ready', 180000003300000000000000000000000134, 180000003300000000000000000000000134);
-INSERT INTO rota.scan_ranges VALUES ('938', 1, 0, 'calls', 'dirty_groups', 46, 46);
+INSERT INTO rota.scan_ranges VALUES ('938', 1, 0, 'calls', 'dirty_groups', 45, 45);
 INSERT INTO rota.scan_ranges VALUES ('938', 1, 0, 'calls', 'throttled', 180000003310000000000000000000000095, 180000003310000000000000000000000095);
 INSERT INTO rota.scan_ranges VALUES ('938', 1, 0, 'calls', 'throttled', 180000003390000000000000000000000095, 180000003390000000000000000000000095);
 INSERT INTO rota.schedules VALUES ('digest', 132, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 131);
@@ -1375,7 +1374,7 @@ INSERT INTO rota.unique_keys VALUES ('rota.bindings', '514c5805e701b2230015ebbe2
 INSERT INTO rota.unique_keys VALUES ('rota.bindings', '5c11fe842bfc3df5fff191750fd27e7a', 48, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '207e03147c42bbcfede1f98159ba1335');
 SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);
 SELECT pg_catalog.setval('rota.id_sequence', 136, true);
-SELECT pg_catalog.setval('rota.version_sequence', 47, true);
+SELECT pg_catalog.setval('rota.version_sequence', 46, true);
 ALTER TABLE ONLY rota.audit_log
     ADD CONSTRAINT audit_log_pkey PRIMARY KEY (id);
 ALTER TABLE ONLY rota.batches

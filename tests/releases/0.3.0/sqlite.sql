@@ -349,7 +349,7 @@ CREATE TABLE rota_meta (
     last_id INTEGER NOT NULL,  -- one sequence for job IDs, batch IDs and lease tokens
     is_incomplete INTEGER NOT NULL  -- a dump is being loaded
 , migrated_to INTEGER NOT NULL DEFAULT 1);
-INSERT INTO "rota_meta" VALUES(1,136,0,3);
+INSERT INTO "rota_meta" VALUES(3,136,0,4);
 CREATE TABLE rota_notifications (
     id INTEGER PRIMARY KEY AUTOINCREMENT,
     channel TEXT NOT NULL,
