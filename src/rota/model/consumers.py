@@ -1,7 +1,7 @@
 """The sign of life of consumers that call `claim` themselves.
 
 Unlike workers they send no reports, and between an ack and the next claim they hold no lease. So one that is working
-through a backlog leaves a mark that expires. Like `declared_limits`, it is the pause of a group in the internal queue.
+through a backlog leaves a mark that expires. It is a note in `Engine.notes`.
 """
 
 from rota.utils.units import SECOND
@@ -12,6 +12,6 @@ MARK_INTERVAL = 20 * SECOND
 MARK_LIFETIME = 60 * SECOND
 
 
-def group_name(queue: str) -> str:
-    """Return the group whose pause is a queue's mark."""
+def note_name(queue: str) -> str:
+    """Return the name of a queue's mark."""
     return f"consumer {queue}"

@@ -37,9 +37,7 @@ async def has_worker(queue: AsyncQueue, workers: Sequence[WorkerRecord], now: fl
     if any(job.worker_id not in lost and (job.claim_expires_at or now) >= now for job in jobs):
         return True
     engine = queue.context.session.engine
-    record = engine.queue(rules.BINDINGS_QUEUE, {})
-    mark = await runtime.call(engine, record.explain_input, None, consumers.group_name(queue.name))
-    if mark.group_pause is not None:
+    if await runtime.call(engine, engine.notes.get, consumers.note_name(queue.name)):
         return True
     # A consumer that takes every group in each claim leaves no mark, because its claims come up short.
     if not jobs and (groups := await queue.groups(limit=_LEASE_SAMPLE_SIZE)):

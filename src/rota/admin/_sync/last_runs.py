@@ -8,10 +8,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from rota.admin._sync.audit import find_removals
-from rota.admin._sync.queues import read_pause
 from rota.admin.status import Status, job_status, missing_status
+from rota.client._sync import runtime
 from rota.client.stores import Store
-from rota.model import rules
 from rota.model.schedule_runs import ManualRun
 from rota.records import JobRecord, Schedule
 from rota.utils.units import seconds
@@ -28,14 +27,14 @@ class LastRun(NamedTuple):
 
 def last_runs(store: Store, schedules: Iterable[Schedule]) -> dict[str, LastRun]:
     """Return the last run of each schedule that has had one, by the schedule's name."""
-    runs = {}
+    engine, runs = store.session.engine, {}
     for schedule in schedules:
         if (job_id := schedule.last_job) is None:
             continue
         if job := _find_job(store, schedule, job_id):
             runs[schedule.name] = LastRun(job_id, job.enqueued_at, job_status(job, store.now()), job)
         else:
-            manual = ManualRun.decode(read_pause(store, rules.BINDINGS_QUEUE, ManualRun.group(schedule.name)))
+            manual = ManualRun.decode(runtime.call(engine, engine.notes.get, ManualRun.note_name(schedule.name)))
             at = seconds(manual.at) if manual and manual.job_id == job_id else schedule.last_fire_time
             runs[schedule.name] = LastRun(job_id, at, missing_status(None))
 

@@ -164,8 +164,8 @@ class Configure(Action):
         """Return the options that a starting worker would set, as far as the app and the store know."""
         engine, declared = store.session.engine, set(self.declared)
         for option in declared_limits.OPTIONS:
-            entry = read_pause(store, rules.BINDINGS_QUEUE, declared_limits.group_name(self.queue, option))
-            if entry is not None and entry.reason != declared_limits.REMOVED:
+            entry = runtime.call(engine, engine.notes.get, declared_limits.note_name(self.queue, option))
+            if entry is not None and entry.value != declared_limits.REMOVED:
                 declared.add(option)
         # An operator's change erases the entry, but running workers go on reporting what they declare.
         _, workers = runtime.call(engine, engine.monitoring.workers)

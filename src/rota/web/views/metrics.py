@@ -10,7 +10,7 @@ from rota.client import conversions
 from rota.engines.base.pipeline import raise_first
 from rota.engines.protocol import Calls, Engine, QueueEngine
 from rota.model import rules, schedule_runs
-from rota.model.rows import Pause, StatsRow
+from rota.model.rows import StatsRow
 from rota.model.schedules import read_spec
 from rota.utils.threads import to_thread
 from rota.web.context import Context
@@ -42,15 +42,11 @@ def _count(queue: QueueEngine) -> Calls[tuple[StatsRow, int]]:
 
 
 def _read_schedules(engine: Engine) -> dict[str, schedule_runs.Health]:
-    records: dict[str, Pause | None] = {}
-    internal, after = engine.queue(rules.BINDINGS_QUEUE, {}), schedule_runs.GROUP_PREFIX
-    while groups := internal.groups(_PAGE_SIZE, after, True):
-        records |= {group.name.removeprefix(schedule_runs.GROUP_PREFIX): group.pause for group in groups}
-        after = groups[-1].name
+    records = engine.notes.between(*schedule_runs.NOTE_RANGE)
     health, last = {}, None
     while records and (rows := engine.schedules.page(_PAGE_SIZE, last)):
         for row in rows:
-            if record := records.get(schedule_runs.key(row)):
+            if record := records.get(schedule_runs.NOTE_PREFIX + schedule_runs.key(row)):
                 with suppress(ValueError, OverflowError):  # The Schedules page names one that cannot be read.
                     trigger = read_spec(row).trigger(row.created_at)
                     health[row.name] = schedule_runs.health(row, trigger, record, engine.now())

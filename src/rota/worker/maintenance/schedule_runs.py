@@ -8,8 +8,7 @@ from contextlib import suppress
 
 from rota.engines.protocol import Calls, Engine
 from rota.errors import RotaError
-from rota.model import rules
-from rota.model.schedule_runs import GROUP_PREFIX, RETENTION, SCHEDULE_HEADER
+from rota.model.schedule_runs import NOTE_PREFIX, RETENTION, SCHEDULE_HEADER
 from rota.worker.execution import Execution
 
 _KEY = re.compile(rf'"{SCHEDULE_HEADER}": ?"([0-9a-f]{{16}})"')
@@ -20,7 +19,7 @@ class ScheduleRuns:
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._record = engine.queue(rules.BINDINGS_QUEUE, {}).for_worker()
+        self._notes = engine.notes
         self._unstored: dict[str, int | None] = {}
         """The time of each schedule's latest success, or `None` if it has only had failures."""
 
@@ -39,15 +38,12 @@ class ScheduleRuns:
         if writes := [self._write(*self._unstored.popitem()) for _ in range(len(self._unstored))]:
             self._engine.pipeline(writes)
             with suppress(RotaError):
-                self._record.prune()
+                self._notes.prune()
 
     def _write(self, key: str, success_at: int | None) -> Calls[None]:
-        group, until = GROUP_PREFIX + key, self._engine.now() + RETENTION
+        value, until = None if success_at is None else str(success_at), self._engine.now() + RETENTION
         try:
-            if success_at is not None:
-                yield self._record.pause, (group, str(success_at), until)
-            elif (yield self._record.explain_input, (None, group)).group_pause is None:
-                yield self._record.pause, (group, None, until)
+            yield from self._notes.putting(NOTE_PREFIX + key, value, until, replace=value is not None)
         except RotaError:
             if self._unstored.get(key) is None:
                 self._unstored[key] = success_at
