@@ -15,10 +15,14 @@ from typing import TYPE_CHECKING, Any
 
 from rota.model.rows import Claim, EnqueueResult, NewJob
 from rota.serialization.codecs import decode_headers
+from rota.utils.imports import LazyModule
 
 if TYPE_CHECKING:
+    from opentelemetry import propagate
     from opentelemetry.context import Context
     from opentelemetry.trace import Span
+else:
+    propagate = LazyModule("opentelemetry.propagate")
 
 
 def is_enabled() -> bool:
@@ -114,7 +118,7 @@ class ProducerSpan(_JobSpan):
     @_log_errors()
     def start(self) -> None:
         """Start the span and add its context to the jobs' headers."""
-        from opentelemetry import propagate, trace
+        from opentelemetry import trace
 
         attributes = {
             "messaging.operation.type": "send",
@@ -141,7 +145,7 @@ class ConsumerSpan(_JobSpan):
     @_log_errors()
     def start(self, queue: str, claim: Claim) -> None:
         """Start the span and make it current. Call this only if `is_enabled()`."""
-        from opentelemetry import context, propagate, trace
+        from opentelemetry import context, trace
 
         extracted = propagate.extract(decode_headers(claim.headers), context.Context())
         producer = trace.get_current_span(extracted).get_span_context()

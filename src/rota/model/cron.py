@@ -13,6 +13,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
+from rota.utils import forks
 from rota.utils.units import SECOND
 
 if TYPE_CHECKING:
@@ -72,7 +73,8 @@ def cron(expression: str, zone_name: str) -> Trigger:
         ValueError: If the expression is invalid or never matches, or the time zone is unknown.
     """
     # Imported late, so that the memory store works without third-party packages.
-    from cronsim import CronSim, CronSimError
+    with forks.importing():
+        from cronsim import CronSim, CronSimError
 
     text = _ALIASES.get(expression, expression)
     zone = find_zone(zone_name)
@@ -162,6 +164,7 @@ def _no_match_error(parsed: CronSim) -> ValueError:
     return ValueError(f"the schedule {' '.join(parsed.parts[1:])!r} has no match in the next 50 years")
 
 
+@forks.importing()
 def find_zone(name: str) -> tzinfo:
     """Look up an IANA time zone, or raise `ValueError`."""
     from zoneinfo import ZoneInfo
