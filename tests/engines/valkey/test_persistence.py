@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import shutil
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 
 import rota
 from rota.cli import main
+from rota.cli.errors import ExitCode
 from rota.testing import ManualClock
-from support.valkey import Cluster, Server
+from support.valkey import Cluster, Sentinel, Server
 from support.wait import until
 
 
@@ -65,9 +69,26 @@ def test_every_primary_of_a_cluster_must_be_durable() -> None:
         rota.open(plain(cluster.url())).close()
 
 
-def test_new_store_is_accepted_with_a_replica(server: Server) -> None:
-    with closing(server.start_replica()), rota.open(plain(server.url())) as store:
-        assert store.queue("mail").enqueue("job")
+def test_a_replica_does_not_make_a_new_store_durable(server: Server) -> None:
+    with closing(server.start_replica()):
+        with pytest.raises(rota.EngineUnavailable, match=r"even with a replica.*hosted.*\?durability=snapshot"):
+            rota.open(plain(server.url()), replicas=1)
+        assert server.execute("DBSIZE") == 0
+
+        with rota.open(server.url()) as store:
+            store.queue("mail").enqueue("job")
+        with rota.open(plain(server.url())) as store:
+            assert store.queue("mail").stats().pending == 1
+
+
+@pytest.mark.long
+def test_replicas_do_not_count_with_sentinel_or_in_a_cluster(server: Server) -> None:
+    with closing(server.start_replica()), closing(Sentinel(server)) as sentinel, closing(Cluster(1)) as cluster:
+        cluster.add_replica(cluster.servers[0])
+        for url in sentinel.url(), cluster.url():
+            with pytest.raises(rota.EngineUnavailable, match="no append-only file"):
+                rota.open(plain(url))
+            assert main(["doctor", "--url", plain(url)]) == ExitCode.UNAVAILABLE
 
 
 def test_new_store_is_accepted_if_the_server_hides_its_settings(server: Server) -> None:
@@ -99,6 +120,41 @@ def test_existing_store_opens_with_one_warning(
     assert caplog.text.count("CONFIG SET appendonly yes") == 1
     with pytest.raises(rota.EngineUnavailable, match="no append-only file"):
         rota.open(plain(server.url()), prefix="other")
+
+
+@pytest.mark.parametrize("option", ["", "?durability=full"])
+@pytest.mark.parametrize("selector", ["--url", "--app"])
+def test_doctor_reports_on_a_refused_server_and_then_fails(
+    selector: str, option: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with closing(Server(settings=("--rename-command", "CONFIG", ""))) as hosted:
+        url = hosted.url().partition("?")[0] + option
+        monkeypatch.setattr(sys, "path", list(sys.path))
+        monkeypatch.setitem(sys.modules, "hosted", module := ModuleType("hosted"))
+        vars(module)["app"] = rota.App(url)
+        command = ["doctor", selector, url if selector == "--url" else "hosted:app"]
+
+        assert main(command) == ExitCode.UNAVAILABLE
+        report, refusal = capsys.readouterr()
+        assert "snapshots only" in report
+        assert "durability=" in refusal
+
+        assert main([*command, "--json"]) == ExitCode.UNAVAILABLE
+        assert json.loads(capsys.readouterr().out)["append_only_file"] == "snapshots only"
+        assert hosted.execute("DBSIZE") == 0
+
+
+@pytest.mark.parametrize(
+    ("command", "refusal"),
+    [("CONFIG SET maxmemory-policy allkeys-lru", "may evict jobs"), ("ACL SETUSER default -zadd", "+zadd")],
+)
+def test_doctor_does_not_hide_another_refusal(
+    server: Server, command: str, refusal: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    server.execute(*command.split())
+
+    assert main(["doctor", "--url", plain(server.url())]) == ExitCode.UNAVAILABLE
+    assert refusal in " ".join(capsys.readouterr().err.split())
 
 
 def test_open_store_outlasts_an_empty_restart(server: Server) -> None:
