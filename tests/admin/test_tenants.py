@@ -12,7 +12,10 @@ from support.probes import samples
 
 from .conftest import Operator, Request, mounted
 
-pytestmark = pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
+
+@pytest.fixture
+def engine() -> str:
+    return "sqlite"
 
 
 def command(operator: Operator, line: str) -> str:
@@ -61,6 +64,7 @@ def test_overrides_and_the_largest_groups_are_listed(store: rota.Store, cli_oper
         assert text.index("zeta") < text.index("1,200") < text.index("acme")
 
 
+@pytest.mark.parametrize("engine", ["valkey"])
 def test_a_refusal_names_the_older_worker(store: rota.Store, operator: Operator) -> None:
     """Contract: L13, R7."""
     about = {"host": "h", "version": "0.1.0", "process": 1, "queues": ["mail"], "concurrency": 1, "busy": 0}

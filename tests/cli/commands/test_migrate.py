@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,6 +10,7 @@ import rota
 from rota.cli import main
 from rota.cli.errors import ExitCode
 from support.cli import Cli
+from support.sqlite import restore_release
 
 
 def test_migrate_creates_the_schema(empty_postgres_url: str, cli: Cli) -> None:
@@ -29,8 +28,7 @@ def test_migrate_creates_the_schema(empty_postgres_url: str, cli: Cli) -> None:
 
 
 def test_only_migrate_and_writes_upgrade_a_file(tmp_path: Path, cli: Cli) -> None:
-    with closing(sqlite3.connect(tmp_path / "old.db")) as connection:
-        connection.executescript((Path(__file__).parents[2] / "releases/0.1.0/sqlite.sql").read_text(encoding="utf-8"))
+    restore_release("0.1.0", tmp_path / "old.db")
     command = ["--url", f"sqlite:///{tmp_path}/old.db"]
 
     for words in ["stats"], ["jobs", "mails"], ["schedules", "list"], ["workers"]:

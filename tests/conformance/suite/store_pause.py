@@ -97,14 +97,14 @@ def test_changes_that_a_live_worker_would_ignore_are_refused(store: Any, engine:
     engine.monitoring.report(WorkerReport("old", json.dumps(older | {"version": "0.1.0"}), [], []))
     changes = store.pause, partial(store.configure, "jobs", group="a", max_running=1)
 
-    for change in changes if engine.runs_client_logic else ():
+    for change in changes if engine.admits_first_release else ():
         with pytest.raises(ValueError, match=r"worker old \(Rota 0.1.0\) would ignore"):
             change()
     assert (store.get_pause(), store.queue("jobs").overrides()) == (None, [])
     store.resume()
     store.configure("jobs", group="a", max_running=None)
 
-    clock.advance(31 if engine.runs_client_logic else 0)
+    clock.advance(31 if engine.admits_first_release else 0)
     engine.monitoring.report(WorkerReport("new", about, [], []))
     for change in changes:
         change()

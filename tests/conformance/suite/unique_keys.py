@@ -304,6 +304,20 @@ def test_dead_job_keeps_its_key_and_can_be_redriven(queue: Any, clock: ManualClo
     assert queue.enqueue("again", unique_key="k") == queue.claim_one().id == job_id
 
 
+def test_sweeping_a_free_key_leaves_it_held_in_another_queue(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Contract: Q15."""
+    other = store.queue("other")
+    queue.enqueue("finishes", unique_key="k", unique_for=60)
+    holder = other.enqueue("waits", unique_key="k", unique_for=60)
+    assert queue.claim_one().ack()
+    clock.advance(86400)
+
+    queue.sweep_expired()
+
+    assert (queue.find_key("k"), other.find_key("k")) == (None, holder)
+    assert other.enqueue("again", unique_key="k") == holder
+
+
 def test_purging_a_finished_job_does_not_shorten_unique_for(queue: Any) -> None:
     """Contract: Q15."""
     job_id = queue.enqueue("export", unique_key="k", unique_for=60)

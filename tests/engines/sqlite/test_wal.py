@@ -15,6 +15,7 @@ import pytest
 
 import rota
 from rota.engines.sqlite import wal
+from rota.engines.sqlite.file import wal_size
 from support.scripts import run_python
 from support.sqlite import OpenStore, connect
 
@@ -24,7 +25,7 @@ def churn(store: rota.Store, path: Path, rounds: int) -> int:
     queue, peak = store.queue(), 0
     for _ in range(rounds):
         queue.cancel(queue.enqueue("x" * 300_000))
-        peak = max(peak, wal.wal_size(str(path)))
+        peak = max(peak, wal_size(str(path)))
     return peak
 
 
@@ -44,7 +45,7 @@ def test_a_large_wal_is_truncated_after_a_long_read(store: rota.Store, path: Pat
 
     churn(store, path, 20)
 
-    assert wal.wal_size(str(path)) < wal.TRUNCATE_BYTES
+    assert wal_size(str(path)) < wal.TRUNCATE_BYTES
 
 
 # Exits with 1 if no connection holds a read lock. See https://sqlite.org/walformat.html for the offsets. This runs in

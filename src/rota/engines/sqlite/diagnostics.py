@@ -8,7 +8,7 @@ from typing import Any
 
 from rota.engines.sqlite import migrations, wal
 from rota.engines.sqlite.database import Database
-from rota.engines.sqlite.file import DatabaseFile
+from rota.engines.sqlite.file import DatabaseFile, wal_size
 
 SYNCHRONOUS_LEVELS = ("off", "normal", "full", "extra")
 
@@ -33,7 +33,7 @@ def collect(db: Database, file: DatabaseFile) -> dict[str, Any]:
         "page_size": db.scalar("PRAGMA page_size"),
         "pages": db.scalar("PRAGMA page_count"),
         "free_pages": db.scalar("PRAGMA freelist_count"),
-        "wal_bytes": wal.wal_size(file.path),
+        "wal_bytes": wal_size(file.path),
         "quick_check": db.column("PRAGMA quick_check"),
     }
 

@@ -9,6 +9,7 @@ import os
 import re
 import sqlite3
 import unicodedata
+from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Literal
 from urllib.parse import quote
@@ -40,7 +41,7 @@ class DatabaseFile:
     """One database file and its connection settings."""
 
     def __init__(self, path: str, durability: Durability, busy_timeout: float, *, create: bool, migrate: bool) -> None:
-        """Check the file. Without `migrate`, an older schema is left as it is until the first write."""
+        """Check the file. Without `create` or `migrate`, an older one is left as it is until the first write."""
         if sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
             required = ".".join(map(str, MIN_SQLITE_VERSION))
             raise EngineUnavailable(
@@ -54,10 +55,12 @@ class DatabaseFile:
         self.schema_version = 0
         """As the writer found or left it when it last connected."""
         self.is_outdated = False
-        """Whether the schema still has to be migrated before anything is written."""
+        """Whether the schema still has to be migrated."""
+        self.migrates_on_open = create or migrate
+        self.must_migrate = migrate
+        """Whether the user has asked for the migration, so that it cannot be postponed."""
         self.applied_migrations: list[str] = []
         self._create = create
-        self._migrate = migrate
         _creation_mutex.get().run(busy_timeout, self._ensure_exists)
         self.id = file_id(self.path)
         self._wal_path = f"{self.path}-wal"
@@ -100,13 +103,19 @@ class DatabaseFile:
             message = f"{path} cannot be created: {error.strerror}"
             raise EngineUnavailable(message, permanent=error.errno not in TRANSIENT_ERRNOS) from error
 
-    def connect(self, *, read_only: bool) -> sqlite3.Connection:
-        """Open a connection in WAL mode, with an up-to-date schema. Never waits for other writers."""
+    def connect(self, now: Callable[[], int], *, read_only: bool, migrate: bool) -> sqlite3.Connection:
+        """Open a connection, without waiting for other writers. An outdated file is changed only with `migrate`."""
         if self.id in _unusable_files:
             raise EngineUnavailable(f"this process cannot use {self.path}: {_unusable_files[self.id]}", permanent=True)
         connection = _creation_mutex.get().run(self.busy_timeout, self.open, "rw")
         try:
-            self._configure(connection, read_only)
+            version = self._configure(connection)
+            if not migrate and 0 < version < len(migrations.load_migrations()):
+                migrations.attach_missing_tables(connection, version)
+            if read_only:
+                connection.execute("PRAGMA query_only = ON")
+            else:
+                self._prepare_writer(connection, version, now, migrate)
         except BaseException:
             connection.close()
             raise
@@ -127,10 +136,10 @@ class DatabaseFile:
             cached_statements=256,
         )
 
-    def _configure(self, connection: sqlite3.Connection, read_only: bool) -> None:
+    def _configure(self, connection: sqlite3.Connection) -> int:
+        """Apply Rota's settings to a connection, and return the file's schema version."""
         version = migrations.schema_version(connection, self.path)
-        is_new = version == 0
-        if is_new and not self._create:
+        if version == 0 and not self._create:
             raise EngineUnavailable(
                 f"{self.path} has no Rota tables: the first enqueue or worker creates them", missing=True
             )
@@ -143,31 +152,37 @@ class DatabaseFile:
         connection.execute("PRAGMA temp_store = MEMORY")
         connection.execute("PRAGMA secure_delete = OFF")
         connection.execute("PRAGMA foreign_keys = ON")  # For the application's statements on `tx.connection`.
-        if read_only:
-            connection.execute("PRAGMA query_only = ON")
+        return version
+
+    def _prepare_writer(
+        self, connection: sqlite3.Connection, version: int, now: Callable[[], int], migrate: bool
+    ) -> None:
+        self.schema_version = version
+        self.is_outdated = 0 < version < len(migrations.load_migrations())
+        if self.is_outdated and not migrate:
+            if version < migrations.READABLE_FROM and not self.migrates_on_open:
+                selector = StoreSelector.for_url(f"sqlite:///{quote(self.path)}", store_id="")
+                command = selector.inline(Command("migrate"))
+                raise SchemaMismatch(
+                    f"{self.path} has schema version {version}, which is too old to read: run {command}"
+                )
             return
-        if not self._migrate and 0 < version < migrations.READABLE_FROM:
-            command = StoreSelector.for_url(f"sqlite:///{quote(self.path)}", store_id="").inline(Command("migrate"))
-            raise SchemaMismatch(f"{self.path} has schema version {version}, which is too old to read: run {command}")
+        if self.is_outdated:
+            # The migration checks too, but only once it has the write lock, which the caller's transaction may hold.
+            migrations.check_workers(connection, self.path, now())
         try:
             self._enable_wal(connection)
-            if self._migrate or is_new:
-                self.applied_migrations += migrations.migrate(connection, self.path)
-                version = migrations.schema_version(connection, self.path)
+            self.applied_migrations += migrations.migrate(connection, self.path, now)
         except sqlite3.Error as error:
-            if is_new and is_busy(error):
+            if version == 0 and is_busy(error):
                 raise EngineBusy(
                     f"cannot create Rota's tables in {self.path} while another connection is writing to it: if that "
                     "is your own transaction, open the store before it begins"
                 ) from error
             raise
-        self.schema_version = version
-        self.is_outdated = version < len(migrations.load_migrations())
+        self.schema_version = migrations.schema_version(connection, self.path)
+        self.is_outdated = False
         self.has_statistics = not migrations.delete_statistics(connection)
-
-    def allow_migration(self) -> None:
-        """Let the next writer that connects migrate the schema."""
-        self._migrate = True
 
     def _enable_wal(self, connection: sqlite3.Connection) -> None:
         if connection.execute("PRAGMA journal_mode").fetchone()[0] == "wal":
@@ -219,6 +234,8 @@ class DatabaseFile:
     def _can_checkpoint(self, wal_id: FileId | None) -> bool:
         if file_id(self.path) != self.id:
             return True  # SQLite detects a moved file and leaves its successor alone.
+        if self.is_outdated and wal_size(self.path):
+            return False  # The commits are an older release's, whose file stays as it is until we write to it.
         current_wal_id = file_id(self._wal_path)
         if current_wal_id is not None:
             return current_wal_id == wal_id
@@ -260,6 +277,14 @@ def file_id(path: str) -> FileId | None:
         if error.errno is None:  # A signal handler raised it.
             raise
         return None
+
+
+def wal_size(path: str) -> int:
+    """Return the size of a database's WAL in bytes, or 0 if it has none."""
+    try:
+        return os.path.getsize(f"{path}-wal")
+    except OSError:
+        return 0
 
 
 def _find_leftover(name: str) -> str | None:

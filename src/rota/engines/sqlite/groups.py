@@ -79,7 +79,7 @@ def get_or_create(db: Database, queue: StoredQueue, names: Iterable[str], priori
 def after_claim(db: Database, queue: StoredQueue, job_ids: list[int]) -> None:
     """Send the groups of newly leased jobs to the back of the queue."""
     group_ids = db.column(
-        f"""INSERT OR REPLACE INTO rota_group_claims
+        f"""INSERT OR REPLACE INTO rota_group_claims (group_id, priority, claimed_at, token)
         SELECT group_id, priority, claimed_at, token FROM rota_jobs WHERE id IN {IDS} RETURNING group_id""",
         ids=to_json(job_ids),
     )

@@ -13,7 +13,7 @@ from rota.model.rows import Override, QueueOptions
 MARKER = "has_overrides"
 """A key of the queue's stored options while it has overrides, which spares the other queues from looking for any.
 
-Its value is null, because every release skips the options that are, and older ones would reject it otherwise.
+Its value is null, because `QueueOptions` skips the options that are, and would reject it otherwise.
 """
 KEY_PREFIX = "'group:' || :queue_id || ':'"
 GROUP_OF_KEY = f"substr(key, length({KEY_PREFIX}) + 1)"

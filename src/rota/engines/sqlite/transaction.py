@@ -14,7 +14,7 @@ from rota.engines.base.threads import AsyncThreadPool
 from rota.engines.protocol import QueueEngine
 from rota.engines.sqlite import channels
 from rota.engines.sqlite.connection import MAX_RETRY_DELAY, Connection
-from rota.engines.sqlite.database import Database
+from rota.engines.sqlite.database import Database, DatabaseRunner
 from rota.engines.sqlite.errors import translate
 from rota.engines.sqlite.gil import SlowWriteGuard
 from rota.engines.sqlite.queue import SqliteQueue
@@ -29,7 +29,7 @@ COOLDOWN_RATIO = 0.05
 MAX_COOLDOWN = 2 * MAX_RETRY_DELAY
 
 
-class BaseTransaction(ABC):
+class BaseTransaction(DatabaseRunner, ABC):
     """A `DatabaseRunner` whose operations join one transaction."""
 
     @abstractmethod

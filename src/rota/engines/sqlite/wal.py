@@ -13,11 +13,10 @@ reader blocks no writer, but it stops one side of the race:
 The checkpoint that SQLite runs when the last connection closes is safe, because it locks out all writers.
 """
 
-import os
 import sqlite3
 from contextlib import closing, suppress
 
-from rota.engines.sqlite.file import DatabaseFile
+from rota.engines.sqlite.file import DatabaseFile, wal_size
 
 MIB = 2**20
 CHECKPOINT_BYTES = 4 * MIB  # SQLite's default of 1,000 pages.
@@ -60,14 +59,6 @@ class Checkpointer:
             is_blocked, frames, copied = connection.execute(f"PRAGMA wal_checkpoint({mode})").fetchone()
             return not is_blocked and frames == copied
         return False
-
-
-def wal_size(path: str) -> int:
-    """Return the size of a database's WAL in bytes, or 0 if it has none."""
-    try:
-        return os.path.getsize(f"{path}-wal")
-    except OSError:
-        return 0
 
 
 def has_wal_reset_bug(version: tuple[int, ...]) -> bool:
