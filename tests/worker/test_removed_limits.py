@@ -51,7 +51,7 @@ def test_a_limit_that_an_operator_has_set_stays(store: rota.Store, declared: dic
     assert deploy(store) == {"max_running": 7}
 
 
-def test_a_limit_that_an_older_release_has_changed_stays(store: rota.Store) -> None:
+def test_a_limit_that_differs_from_its_record_stays(store: rota.Store) -> None:
     deploy(store, max_running=2)
 
     store.session.engine.queue("maps", {}).configure({"max_running": 7})
@@ -93,10 +93,10 @@ def test_a_rolling_deployment_removes_a_limit_when_the_last_old_worker_stops(
     assert "queue_option_differs" not in caplog.text
 
 
-def test_a_worker_of_an_older_release_counts_as_declaring(manual_store: rota.Store, clock: ManualClock) -> None:
+def test_a_crashed_worker_counts_as_declaring_until_it_is_lost(manual_store: rota.Store, clock: ManualClock) -> None:
     deploy(manual_store, max_running=2)
-    about = json.dumps({"queues": ["maps"]})
-    manual_store.session.engine.monitoring.report(WorkerReport("older", about, ["maps"], []))
+    about = json.dumps({"queues": ["maps"], "limits": {"maps": ["max_running"]}})
+    manual_store.session.engine.monitoring.report(WorkerReport("crashed", about, ["maps"], []))
     clock.advance(30)
     assert deploy(manual_store) == {"max_running": 2}
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+import rota
 from rota.cli.errors import ExitCode
 from support.cli import Result, Shell
 from support.scripts import write_files
@@ -102,6 +103,26 @@ def test_without_an_app_the_commands_defaults_apply(shell: Shell, run_here: Run)
     result = run_here("enqueue", "default", "{}", "--name", "charge", "--url", shell.url)
 
     assert (stored_options(shell, result.out), result.err) == (DEFAULTS, "")
+
+
+@pytest.mark.parametrize("source", [["{}"], ["--jsonl", "orders.jsonl"]])
+@pytest.mark.parametrize(
+    ("queue", "flags", "limit"), [("jobs", [], 1), ("jobs", ["--max-attempts", "3"], 3), ("events", [], 3)]
+)
+def test_without_an_app_the_worker_applies_the_tasks_lower_limit(
+    shell: Shell, run_here: Run, source: list[str], queue: str, flags: list[str], limit: int
+) -> None:
+    write_files(shell.directory, {"orders.jsonl": "{}\n"})
+    with shell.open() as store:
+        store.transport("events", max_attempts=3).publish("other", {})
+        store.queue("events").purge()
+        app, seen = rota.App(store), []
+        app.task(name="charge", queue=queue, max_attempts=1)(lambda: seen.append(rota.current_job().max_attempts))
+
+        run_here("enqueue", queue, *source, "--name", "charge", "--group", "acme", "--url", shell.url, *flags)
+        app.drain()
+
+    assert seen == [limit]
 
 
 def test_a_delay_beyond_the_tasks_expiry_is_refused(enqueue: Run) -> None:

@@ -99,6 +99,23 @@ def test_job_is_the_same_as_from_python(
     assert job == replace(expected, id=job.id, **times)
 
 
+@pytest.mark.parametrize(
+    ("queue", "given", "limit"), [("jobs", {}, 1), ("jobs", {"max_attempts": 3}, 3), ("events", {}, 3)]
+)
+def test_the_tasks_lower_limit_replaces_only_the_default(
+    store: rota.Store, db: psycopg.Connection[Any], queue: str, given: dict[str, int], limit: int
+) -> None:
+    store.transport("events", max_attempts=3).publish("other", {})
+    store.queue("events").purge()
+    app, seen = rota.App(store), []
+    app.task(name="mail", queue=queue, max_attempts=1)(lambda: seen.append(rota.current_job().max_attempts))
+
+    enqueue(db, queue=queue, group="acme", headers={"request": "1"}, **given)
+    app.drain()
+
+    assert seen == [limit]
+
+
 def test_conflicts(store: rota.Store, db: psycopg.Connection[Any]) -> None:
     first = enqueue(db, unique_key="k", delay=HOUR, expires=2 * HOUR)
     with pytest.raises(psycopg.errors.UniqueViolation, match=f"job {first} .* 'k'"):

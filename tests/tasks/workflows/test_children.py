@@ -495,7 +495,7 @@ def test_a_parent_checks_hourly_unless_a_live_child_expires_sooner(
 
 
 @MEMORY
-@pytest.mark.parametrize(("is_cancelled", "sleep", "check"), [(False, 10, 60), (True, 10, 11), (True, 600, 60)])
+@pytest.mark.parametrize(("is_cancelled", "sleep", "check"), [(False, 10, 3600), (True, 10, 11), (True, 7200, 3600)])
 def test_a_parent_polls_for_a_redriven_child(
     app: rota.App, jobs: Any, is_cancelled: bool, sleep: int, check: int
 ) -> None:

@@ -11,7 +11,7 @@ import pytest
 import rota
 from rota.model import rules
 from rota.testing import ManualClock
-from rota.worker.maintenance import drift
+from rota.worker.maintenance import declared_schedules
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import MEMORY, WorkerThread, logged
 
@@ -61,14 +61,15 @@ def fleet(manual_store: rota.Store, clock: ManualClock) -> Fleet:
     return Fleet(manual_store, clock)
 
 
-def test_schedule_that_old_code_has_put_back_is_logged_once(
-    fleet: Fleet, running: Callable[..., WorkerThread], caplog: pytest.LogCaptureFixture
+def test_schedule_that_an_operator_has_replaced_stays_and_is_logged_once(
+    fleet: Fleet, manual_store: rota.Store, running: Callable[..., WorkerThread], caplog: pytest.LogCaptureFixture
 ) -> None:
     running(fleet.app("new"))
     fleet.tick(1, "new")
+    until(manual_store.workers)
 
-    fleet.app("old").run(burst=True, signals=False)
-    fleet.tick(5, "old")
+    manual_store.schedules.put("digest", EVERY, rota.JobSpec({"teams": ["other"]}, name="digest"))
+    fleet.tick(5, "other")
 
     assert [record.schedule for record in logged(caplog, "schedule_differs")] == ["digest"]
     fleet.app("new").run(burst=True, signals=False)
@@ -77,12 +78,16 @@ def test_schedule_that_old_code_has_put_back_is_logged_once(
 
 
 def test_same_schedule_with_other_headers_or_order_is_not_logged(
-    fleet: Fleet, running: Callable[..., WorkerThread], caplog: pytest.LogCaptureFixture
+    fleet: Fleet,
+    running: Callable[..., WorkerThread],
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.setattr(declared_schedules, "ROLLOUT_TIME", 1)
     running(fleet.app("a", "b"))
     fleet.tick(1, "a", "b")
 
-    fleet.app("b", "a").run(burst=True, signals=False)  # As a set may be stored.
+    running(fleet.app("b", "a"))  # As a set may be stored.
     fleet.tick(4, "b", "a")
 
     assert not logged(caplog, "schedule_differs")
@@ -103,8 +108,8 @@ def test_rolling_deployment_is_only_logged_if_it_never_ends(
     fleet.tick(4, "new")
     assert not logged(caplog, "schedule_differs")
 
-    monkeypatch.setattr(rules, "LOST_AFTER", drift.ROLLOUT_TIME)
-    monkeypatch.setattr(drift, "ROLLOUT_TIME", 1)
+    monkeypatch.setattr(rules, "LOST_AFTER", declared_schedules.ROLLOUT_TIME)
+    monkeypatch.setattr(declared_schedules, "ROLLOUT_TIME", 1)
     fleet.tick(2, "new")
     assert len(until(lambda: logged(caplog, "schedule_differs"))) == 1
 

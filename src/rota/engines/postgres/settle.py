@@ -77,7 +77,7 @@ def _encode(settlement: Settlement) -> dict[str, Any]:
     fields = {
         "id": claim.id,
         "token": claim.token,
-        "outcome": settlement.outcome,
+        "outcome": "last retry" if settlement.is_last else settlement.outcome,
         "delay": settlement.delay,
         "error": settlement.error,
         "cause": settlement.error and tracebacks.error_cause(settlement.error),
