@@ -101,6 +101,7 @@ def test_clearing_a_replicated_store_leaves_no_extra_key(primary: Server, replic
 
 
 def test_ways_to_address_sentinels(primary: Server, sentinel: Sentinel) -> None:
+    primary.execute("CONFIG", "SET", "appendonly", "yes")  # None of these addresses names a durability.
     sentinel.execute("ACL", "SETUSER", "default", ">s3cret")
     live, dead = f"127.0.0.1:{sentinel.port}", "127.0.0.1:1"
     manager = redis.Sentinel([("127.0.0.1", sentinel.port)], sentinel_kwargs={"password": "s3cret"})
