@@ -1,4 +1,4 @@
-"""Processes of the last release and of this one, on one store."""
+"""Processes of earlier releases and of this one, on one store."""
 
 from __future__ import annotations
 
@@ -6,30 +6,54 @@ import os
 import shutil
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import rota
-from support.wait import until
+from support.wait import WAIT_TIMEOUT, until
+from support.workers import is_empty
 
 from .history import ROOT, VERSION
 
 OLD, NEW = VERSION, rota.__version__
+WORKER = ("-m", "rota", "worker", "shop", "--quiet")
 
 
 class Fleet:
-    """Processes of either version that run in one folder, which has `shop.py`."""
+    """Processes of any version that run in one folder, which has `shop.py`."""
 
-    def __init__(self, folder: Path, url: str, last_release: Path) -> None:
+    def __init__(self, folder: Path, url: str, check_out: Callable[[str], Path]) -> None:
         self.folder, self.url = folder, url
-        self.roots = {OLD: last_release, NEW: ROOT}
+        self._check_out = check_out
         self.processes: list[subprocess.Popen[bytes]] = []
         shutil.copy(Path(__file__).with_name("shop.py"), folder)
         (folder / "events.log").touch()
 
-    def start(self, version: str, *arguments: str) -> subprocess.Popen[bytes]:
-        environment = os.environ | {"ROTA_URL": self.url, "PYTHONPATH": str(self.roots[version] / "src")}
-        self.processes.append(subprocess.Popen([sys.executable, *arguments], cwd=self.folder, env=environment))
-        return self.processes[-1]
+    def start(self, version: str, *arguments: str, **pipes: int) -> subprocess.Popen[bytes]:
+        root = ROOT if version == NEW else self._check_out(version)
+        environment = os.environ | {"ROTA_URL": self.url, "PYTHONPATH": str(root / "src")}
+        process = subprocess.Popen([sys.executable, *arguments], cwd=self.folder, env=environment, **pipes)
+        if not pipes:  # Otherwise the caller waits for it, and may expect it to fail.
+            self.processes.append(process)
+        return process
+
+    def run(self, version: str, *arguments: str) -> None:
+        assert self.start(version, *arguments).wait(WAIT_TIMEOUT) == 0
+
+    def stop_producers(self, *producers: subprocess.Popen[bytes]) -> None:
+        (self.folder / "stop").touch()
+        assert {producer.wait(WAIT_TIMEOUT) for producer in producers} == {0}
+
+    def wait_for_report(self, version: str) -> str:
+        """Return the ID of the only worker, as its own release reads it."""
+        script = "import rota; print(*(worker.id for worker in rota.open().workers()))"
+
+        def read() -> bytes:
+            return (
+                self.start(version, "-c", script, stdout=subprocess.PIPE).communicate(timeout=WAIT_TIMEOUT)[0].strip()
+            )
+
+        return until(read).decode()
 
     def events(self) -> list[list[str]]:
         """Return the worker's version, the tenant and the event of each line."""
@@ -45,3 +69,13 @@ class Fleet:
             return len(events) >= 10 and any(event.endswith("b") for event in events)
 
         until(has_worked)
+
+    def check_ledger(self, *tenants: str) -> None:
+        """Once the producers have stopped, check that each of their jobs runs exactly once, in order."""
+        with rota.open(self.url) as store:
+            until(lambda: is_empty(store.queue("ledger")))
+            assert store.queue("ledger").stats().dead == 0
+        for tenant in tenants:
+            count = int((self.folder / f"{tenant}.count").read_text())
+            expected = [f"{number}{part}" for number in range(count) for part in ("a" if number % 5 else "ab")]
+            assert [event for _, owner, event in self.events() if owner == tenant] == expected

@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 import hashlib
-import json
 import random
 import re
-import sqlite3
-from contextlib import closing
+from itertools import product
 from pathlib import Path
 from typing import Any
 
-import psycopg
 import pytest
-import redis
 
 import rota
 from rota.client import transfer
 from rota.testing import ManualClock
 
 from . import applications, contents
+from .history import COMMITS
 
 HERE = Path(__file__).parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit())
@@ -33,26 +30,6 @@ _ID = re.compile(
     r"((?<!AuditEntry\()\b(?:id|batch|example|callback|last_job)=|\bjob "
     r"|'rota-batch': '|'rota-parent': '\d+ |\bbatches=\(\('\w+', )(\d+)"
 )
-
-
-@pytest.fixture
-def old_url(engine: str, release: str, tmp_path: Path, request: pytest.FixtureRequest) -> str:
-    """The URL of a store restored from a release's snapshot."""
-    if engine == "valkey":
-        url: str = request.getfixturevalue("valkey_url")
-        with redis.Redis.from_url(url.replace("valkey:", "redis:").partition("?")[0]) as client:
-            for line in (HERE / release / "valkey.jsonl").read_text(encoding="utf-8").splitlines():
-                client.execute_command(*(word.encode("latin-1") for word in json.loads(line)))
-        return url
-    text = (HERE / release / f"{engine}.sql").read_text(encoding="utf-8")
-    if engine == "sqlite":
-        with closing(sqlite3.connect(tmp_path / "old.db")) as connection:
-            connection.executescript(text)
-        return f"sqlite:///{tmp_path}/old.db?durability=normal"
-    url = request.getfixturevalue("empty_postgres_url")
-    with psycopg.connect(url) as connection:
-        connection.execute(text.encode())
-    return url
 
 
 def exercise(release: str, url: str, *, populate: bool) -> list[Any]:
@@ -102,14 +79,28 @@ def test_snapshot_behaves_like_a_new_store(release: str, engine: str, old_url: s
     assert_same(release, old_url, f"{url}&prefix=new" if engine == "valkey" else url, populate=True)
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_export_imports_like_a_new_one(release: str, tmp_path: Path) -> None:
-    exports = {"old": (HERE / release / "export.jsonl").read_text(encoding="utf-8"), "new": contents.export(release)}
-    for name, text in exports.items():
-        with rota.open(f"sqlite:///{tmp_path}/{name}.db", clock=ManualClock(contents.WRITTEN_AT + 30)) as store:
+@pytest.mark.parametrize(
+    ("release", "engine"),
+    [
+        *product(RELEASES, ["sqlite"]),
+        *(pytest.param(*case, marks=pytest.mark.long) for case in product(COMMITS, ["memory", "postgresql", "valkey"])),
+    ],
+)
+def test_export_imports_like_a_new_one(
+    release: str, engine: str, url: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    others = {
+        "memory": url.replace("?", "-new?"),
+        "sqlite": f"sqlite:///{tmp_path}/new.db",
+        "valkey": f"{url}&prefix=new",
+    }
+    new_url = others.get(engine) or request.getfixturevalue("empty_postgres_url")
+    exports = {url: (HERE / release / "export.jsonl").read_text(encoding="utf-8"), new_url: contents.export(release)}
+    for target, text in exports.items():
+        with rota.open(target, clock=ManualClock(contents.WRITTEN_AT + 30), migrate=True) as store:
             transfer.load(store.session.engine, transfer.read_export(text.splitlines()))
 
-    assert_same(release, f"sqlite:///{tmp_path}/old.db", f"sqlite:///{tmp_path}/new.db", populate=False)
+    assert_same(release, url, new_url, populate=False)
 
 
 def test_current_release_has_a_snapshot() -> None:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 
 import psycopg
@@ -15,19 +16,32 @@ from support.reserved_ids import ids_of, reserve, store_reserved
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import is_empty
 
-from .fleet import NEW, OLD, Fleet
+from .fleet import NEW, OLD, WORKER, Fleet
 
-WORKER = ("-m", "rota", "worker", "shop", "--quiet")
+WAITING = """SELECT count(*) FROM pg_locks JOIN pg_database d ON d.oid = database
+    WHERE datname = current_database() AND relation = %s::regclass AND NOT granted"""
+
+
+@contextmanager
+def calls_under_way(postgres_url: str) -> Iterator[None]:
+    """Hold up the calls that write a job halfway through their functions, so that they span the block."""
+    with psycopg.connect(postgres_url) as blocker:
+        blocker.execute("LOCK TABLE rota.scan_ranges IN EXCLUSIVE MODE")
+        until(lambda: blocker.execute(WAITING, ("rota.scan_ranges",)).fetchone()[0])
+        yield
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
-def test_no_job_is_lost_repeated_or_reordered(fleet: Fleet) -> None:
-    assert fleet.start(OLD, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+def test_no_job_is_lost_repeated_or_reordered(fleet: Fleet, engine: str) -> None:
+    fleet.run(OLD, "-m", "rota", "migrate")
     old_worker, producers = fleet.start(OLD, *WORKER), [fleet.start(OLD, "shop.py", "ada")]
     fleet.wait_for_work(OLD, "ada")
+    fleet.wait_for_report(OLD)  # It must not be taken for a worker that the migration locks out.
 
-    assert fleet.start(NEW, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+    # On the other engines, a call and a migration exclude each other.
+    with calls_under_way(fleet.url) if engine == "postgresql" else nullcontext():
+        rota.open(fleet.url, migrate=True).close()
     producers += [fleet.start(NEW, "shop.py", "bob"), fleet.start(OLD, "shop.py", "cy")]
     fleet.wait_for_work(OLD, "bob")
 
@@ -36,22 +50,15 @@ def test_no_job_is_lost_repeated_or_reordered(fleet: Fleet) -> None:
         for tenant in "ada", "bob", "cy":
             fleet.wait_for_work(version, tenant)
 
-    # A rollback: a new process of the old version finishes the work.
+    # A rollback: the old version is deployed again, and a new process of it finishes the work.
+    fleet.run(OLD, "-m", "rota", "migrate")
     fleet.start(OLD, *WORKER)
     for worker in new_worker, old_worker:
         worker.terminate()
         assert worker.wait(WAIT_TIMEOUT) == 0
     fleet.wait_for_work(OLD, "bob")
-    (fleet.folder / "stop").touch()
-    assert [producer.wait(WAIT_TIMEOUT) for producer in producers] == [0, 0, 0]
-    with rota.open(fleet.url) as store:
-        until(lambda: is_empty(store.queue("ledger")))
-        assert store.queue("ledger").stats().dead == 0
-
-    for tenant in "ada", "bob", "cy":
-        count = int((fleet.folder / f"{tenant}.count").read_text())
-        expected = [f"{number}{part}" for number in range(count) for part in ("a" if number % 5 else "ab")]
-        assert [event for _, owner, event in fleet.events() if owner == tenant] == expected
+    fleet.stop_producers(*producers)
+    fleet.check_ledger("ada", "bob", "cy")
 
 
 @pytest.mark.long
@@ -65,12 +72,12 @@ def test_a_parent_is_woken_by_the_other_version(fleet: Fleet, parent: str, child
         (parent, "orders.py", "start", "parents"),
         (children, "orders.py", "children"),
     ]:
-        assert fleet.start(version, *arguments).wait(WAIT_TIMEOUT) == 0
+        fleet.run(version, *arguments)
 
     with rota.open(fleet.url) as store:
         queue = store.queue("parents")
         assert [job.name for job in queue.peek()] == ["total"]
-        assert fleet.start(children, "orders.py", "parents").wait(WAIT_TIMEOUT) == 0
+        fleet.run(children, "orders.py", "parents")
         assert [job.result for job in queue.jobs()] == [6]
 
 
@@ -78,7 +85,7 @@ def test_a_parent_is_woken_by_the_other_version(fleet: Fleet, parent: str, child
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
 def test_an_old_worker_obeys_the_pause_of_the_store(fleet: Fleet) -> None:
     """Contract: L13, R7."""
-    assert fleet.start(NEW, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+    fleet.run(NEW, "-m", "rota", "migrate")
     fleet.start(OLD, *WORKER)
     with rota.open(fleet.url) as store:
         until(store.workers)
@@ -107,11 +114,11 @@ def test_old_processes_neither_take_nor_miss_a_reserved_id(fleet: Fleet) -> None
         count = len(lines("producer"))
         until(lambda: len(lines("producer")) > count + 2)
 
-    assert fleet.start(OLD, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+    fleet.run(OLD, "-m", "rota", "migrate")
     producer, consumer = (fleet.start(OLD, "numbering.py", role) for role in ("producer", "consumer"))
     until(lambda: lines("consumer"))
     for version in NEW, OLD:  # The second must not bring its own functions back.
-        assert fleet.start(version, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+        fleet.run(version, "-m", "rota", "migrate")
 
     with rota.open(fleet.url) as store:
         queue, reserved = store.queue("numbers"), []
@@ -142,9 +149,7 @@ def test_prepared_enqueues_that_are_under_way_survive_the_migration(fleet: Fleet
         b"SELECT rota.enqueue('task', unique_key => gen_random_uuid()::text)",
         f"SELECT ids[2] FROM rota.enqueue_jobs(NULL, 'default', json_build_array({job}, {job}), NULL, false)".encode(),
     ]
-    waiting = """SELECT count(*) FROM pg_locks JOIN pg_database d ON d.oid = database
-        WHERE datname = current_database() AND relation = %s::regclass AND NOT granted"""
-    assert fleet.start(OLD, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+    fleet.run(OLD, "-m", "rota", "migrate")
     with ThreadPoolExecutor() as threads, ExitStack() as stack:
         blocker, *callers = (stack.enter_context(psycopg.connect(fleet.url, autocommit=True)) for _ in range(3))
 
@@ -155,8 +160,8 @@ def test_prepared_enqueues_that_are_under_way_survive_the_migration(fleet: Fleet
         with blocker.transaction():
             blocker.execute(f"LOCK TABLE rota.{table}".encode())
             under_way = threads.map(call, [0, 1])
-            until(lambda: blocker.execute(waiting, (f"rota.{table}",)).fetchone() == (2,))
-            assert fleet.start(NEW, "-m", "rota", "migrate").wait(WAIT_TIMEOUT) == 0
+            until(lambda: blocker.execute(WAITING, (f"rota.{table}",)).fetchone() == (2,))
+            fleet.run(NEW, "-m", "rota", "migrate")
         ids += [*under_way, call(0), call(1)]
 
     with rota.open(fleet.url) as store:
