@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 import random
 import re
+from collections.abc import Callable
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -32,28 +34,37 @@ _ID = re.compile(
 )
 
 
-def exercise(release: str, url: str, *, populate: bool) -> list[Any]:
+type Fill = Callable[[rota.Store, ManualClock], object]
+
+
+def load(export: str, store: rota.Store, clock: ManualClock) -> None:
+    clock.set(contents.WRITTEN_AT + 30)
+    transfer.load(store.session.engine, transfer.read_export(export.splitlines()))
+
+
+def exercise(url: str, fill: Fill | None) -> list[Any]:
     """Return a store's contents, a log of processing all its jobs, and its contents afterwards.
 
     Then check that the unfinished work of its applications resumes correctly.
     """
     clock = ManualClock(contents.WRITTEN_AT)
-    with rota.open(url, clock=clock, rng=random.Random(1), migrate=True) as store:
-        if populate:
-            contents.write(store, clock, release)
-    clock.set(contents.WRITTEN_AT + 60)
-    with rota.open(url, clock=clock, rng=random.Random(1)) as store:
-        results = [contents.read(store), contents.process(store, clock), contents.read(store)]
-        assert applications.resume(store, clock, contents.WRITTEN_AT) == applications.EXPECTED
-        return results
+    # The first handle stays open, because a store in memory would end with it.
+    with rota.open(url, clock=clock, rng=random.Random(1), migrate=True) as first:
+        if fill:
+            fill(first, clock)
+        clock.set(contents.WRITTEN_AT + 60)
+        with rota.open(url, clock=clock, rng=random.Random(1)) as store:
+            results = [contents.read(store), contents.process(store, clock), contents.read(store)]
+            assert applications.resume(store, clock, contents.WRITTEN_AT) == applications.EXPECTED
+            return results
 
 
-def transcript(release: str, url: str, *, populate: bool) -> list[str]:
+def transcript(release: str, url: str, fill: Fill | None) -> list[str]:
     """Exercise a store, and split the results into short pieces for a readable diff.
 
     IDs are replaced by their rank, because restores and empty claims leave gaps in the sequence.
     """
-    text = repr(exercise(release, url, populate=populate))
+    text = repr(exercise(url, fill))
     if release in ("0.1.0", "0.2.0.dev3"):  # These did not record which worker a job had died with.
         text = re.sub(r"(, )?Failure\([^()]*error='worker lost'\)", "", text)
     if release.startswith(("0.1.", "0.2.")):  # Nor where a step began. An error's number counts earlier checkpoints.
@@ -63,9 +74,9 @@ def transcript(release: str, url: str, *, populate: bool) -> list[str]:
     return re.split(r", (?=\w+=)", _ID.sub(lambda match: match[1] + ranks[match[2]], text))
 
 
-def assert_same(release: str, old_url: str, new_url: str, *, populate: bool) -> None:
+def assert_same(release: str, old_url: str, new_url: str, *, fill_old: Fill | None, fill_new: Fill) -> None:
     try:
-        before, after = transcript(release, old_url, populate=False), transcript(release, new_url, populate=populate)
+        before, after = transcript(release, old_url, fill_old), transcript(release, new_url, fill_new)
         pairs = zip(before, after, strict=True)
         assert [(old, new) for old, new in pairs if old != new] == []
     except Exception as error:
@@ -76,7 +87,9 @@ def assert_same(release: str, old_url: str, new_url: str, *, populate: bool) -> 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
 @pytest.mark.parametrize("release", RELEASES)
 def test_snapshot_behaves_like_a_new_store(release: str, engine: str, old_url: str, url: str) -> None:
-    assert_same(release, old_url, f"{url}&prefix=new" if engine == "valkey" else url, populate=True)
+    new_url = f"{url}&prefix=new" if engine == "valkey" else url
+
+    assert_same(release, old_url, new_url, fill_old=None, fill_new=partial(contents.write, release=release))
 
 
 @pytest.mark.parametrize(
@@ -95,12 +108,9 @@ def test_export_imports_like_a_new_one(
         "valkey": f"{url}&prefix=new",
     }
     new_url = others.get(engine) or request.getfixturevalue("empty_postgres_url")
-    exports = {url: (HERE / release / "export.jsonl").read_text(encoding="utf-8"), new_url: contents.export(release)}
-    for target, text in exports.items():
-        with rota.open(target, clock=ManualClock(contents.WRITTEN_AT + 30), migrate=True) as store:
-            transfer.load(store.session.engine, transfer.read_export(text.splitlines()))
+    old, new = (HERE / release / "export.jsonl").read_text(encoding="utf-8"), contents.export(release)
 
-    assert_same(release, url, new_url, populate=False)
+    assert_same(release, url, new_url, fill_old=partial(load, old), fill_new=partial(load, new))
 
 
 def test_current_release_has_a_snapshot() -> None:
