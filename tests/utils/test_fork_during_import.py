@@ -11,8 +11,8 @@ pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs fork")
 
 # A thread stalls inside the import of the module, until the main thread is about to fork.
 PROGRAM = """
-import asyncio, os, signal, sys, threading, time, warnings
 import rota
+import asyncio, logging, os, signal, sys, threading, time, warnings
 
 url, module, code = sys.argv[1:]
 warnings.simplefilter("ignore")  # Python warns about any fork beside threads.
@@ -22,6 +22,7 @@ def stall(event, args):
     if event == "exec" and args[0].co_filename.endswith(module) and not is_importing.is_set():
         is_importing.set()
         time.sleep(0.2)
+        logging.getLogger("imported")  # As many modules do. It needs a lock that a fork takes too.
 
 def tasks():
     app = rota.App(url)
