@@ -58,6 +58,7 @@ def test_the_job_dies_like_one_from_the_tasks_own_handle(shop: Shop) -> None:
     assert (job.headers, shop.limits) == ({"trace": "1"}, [2, 2, 2])
     assert shop.hooks == [("retry", OSError), ("dead", rota.Retry)]
     assert shop.queue.stats().paused
+    assert "its task has a lower limit" in shop.queue.explain(job.id).reason
 
 
 @MEMORY
