@@ -80,7 +80,7 @@ def test_claim_does_not_wait_for_a_stuck_claim(postgres_url: str, running: Any) 
     with rota.open(postgres_url) as store, psycopg.connect(postgres_url) as stuck:
         documents, worker = store.queue("documents", max_running=50), HandlerApp(store)
         documents.enqueue_many(range(2))
-        stuck.execute("SELECT rota.claim(NULL, 'documents', 'gone', 1, 0, NULL, NULL, 'any', false)")
+        stuck.execute("SELECT rota.claim(NULL, 'documents', 'gone', 1, 0, NULL, NULL, 'any', false, NULL)")
         assert documents.claim_one() is None
 
         for name in ("documents", "mail"):

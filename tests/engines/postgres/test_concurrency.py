@@ -14,7 +14,7 @@ from rota.testing import ManualClock
 from support.wait import WAIT_TIMEOUT
 
 # A claim that takes the group lock, and finds no job because of its minimum priority.
-HOLD_GROUP_LOCK = "SELECT rota.claim(NULL, 'mail', 'worker', 1, 0, NULL, 99, 'any', true)"
+HOLD_GROUP_LOCK = "SELECT rota.claim(NULL, 'mail', 'worker', 1, 0, NULL, 99, 'any', true, NULL)"
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from support.checkpoints import save_checkpoint
 from support.postgres import is_blocking
 from support.wait import WAIT_TIMEOUT, until
 
-CLAIM = "SELECT rota.claim(%s, 'mail', 'stalled', 1, 0, NULL, NULL, 'any', false)"
+CLAIM = "SELECT rota.claim(%s, 'mail', 'stalled', 1, 0, NULL, NULL, 'any', false, NULL)"
 SWEEP = "SELECT rota.sweep(%s, 'mail')"
 
 
