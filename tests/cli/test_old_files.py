@@ -17,7 +17,7 @@ from rota.cli.errors import ExitCode
 from rota.cli.main import cli as root
 from rota.web.routes import GET_ROUTES
 from support.cli import Cli, Result
-from support.sqlite import report_worker, restore_release
+from support.sqlite import connect, report_worker, restore_release
 from web.conftest import Client
 
 NOW = WRITTEN_AT + 3_600
@@ -158,3 +158,14 @@ def test_a_write_is_refused_beside_a_worker_of_the_first_release(path: Path, cli
     assert "Rota 0.1.0 (web-1)" in " ".join(result.err.split())
     assert "web-1" in cli.ok("workers").out
     assert written(path) == contents
+
+
+@pytest.mark.parametrize("release", ["0.2.0"])
+def test_migrate_fails_rather_than_postpone_the_migration(path: Path, url: str, cli: Cli) -> None:
+    with connect(path) as connection:
+        connection.execute("BEGIN IMMEDIATE")
+        result = cli("migrate", "--url", f"{url}&busy_timeout=0.01")
+
+    assert result.code == ExitCode.UNAVAILABLE
+    assert "write lock" in " ".join(result.err.split())
+    assert cli.ok("migrate", "--json").json["applied"]

@@ -54,7 +54,6 @@ def traced_writes(store: rota.Store) -> Iterator[list[str]]:
 def count_jobs_externally(path: Path) -> int:
     """Count the live jobs from another process, which deletes the WAL on exit if it sees no other connection."""
     program = """
-import json
 import sqlite3, sys
 connection = sqlite3.connect(sys.argv[1], timeout=60)
 assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]

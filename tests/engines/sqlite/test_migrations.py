@@ -62,10 +62,15 @@ def test_an_incompatible_upgrade_refuses_older_releases(
 
 @pytest.mark.parametrize("joins_transaction", [False, True])
 def test_without_create_only_a_write_migrates(
-    open_store: OpenStore, path: Path, next_release: Callable[[], int], joins_transaction: bool
+    open_store: OpenStore,
+    path: Path,
+    next_release: Callable[[], int],
+    monkeypatch: pytest.MonkeyPatch,
+    joins_transaction: bool,
 ) -> None:
     open_store().queue().enqueue("job")
     version = next_release()
+    monkeypatch.setattr("rota.engines.sqlite.engine.WRITABLE_FROM", version)
     store = open_store(create=False)
 
     with connect(path) as connection:

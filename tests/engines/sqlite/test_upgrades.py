@@ -11,6 +11,7 @@ import rota
 from releases import applications, contents
 from rota.client import transfer
 from rota.engines.sqlite import migrations
+from rota.engines.sqlite.file import DatabaseFile
 from rota.model import rules
 from rota.testing import ManualClock
 from support.sqlite import OpenStore, connect, report_worker, restore_release
@@ -96,12 +97,6 @@ def test_a_reader_sees_the_tables_that_another_process_adds(open_store: OpenStor
         reader.queue().enqueue("job", unique_key="new key", name="other", on_conflict="replace")
 
 
-def enqueue_in_own_transaction(open_store: OpenStore, path: Path) -> None:
-    with connect(path) as connection:
-        connection.execute("BEGIN IMMEDIATE")
-        open_store(create=False).queue().enqueue("job", tx=connection)
-
-
 def begin_transaction(open_store: OpenStore, path: Path) -> None:
     with open_store(create=False).transaction():
         pass
@@ -114,9 +109,8 @@ def begin_transaction(open_store: OpenStore, path: Path) -> None:
         lambda open_store, path: open_store(create=False, migrate=True),
         lambda open_store, path: open_store(create=False).queue().enqueue("job"),
         begin_transaction,
-        enqueue_in_own_transaction,
     ],
-    ids=["open", "migrate", "write", "transaction", "own transaction"],
+    ids=["open", "migrate", "write", "transaction"],
 )
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
 def test_nothing_migrates_beside_a_worker_of_the_first_release(
@@ -153,15 +147,52 @@ def test_a_refused_store_still_reads_and_migrates_once_the_worker_is_lost(
         assert connection.execute("SELECT schema_version, migrated_to FROM rota_meta").fetchall() == [(3, 4)]
 
 
+def test_the_callers_transaction_learns_of_the_refusal_without_waiting_for_its_own_lock(
+    open_store: OpenStore, path: Path, clock: ManualClock
+) -> None:
+    restore_release("0.1.0", path)
+    report_worker(path, "old", "0.1.0", NOW)
+    with connect(path) as connection:
+        connection.execute("BEGIN IMMEDIATE")
+        with pytest.raises(rota.SchemaMismatch, match="stop them"):
+            open_store(create=False, clock=clock).queue().enqueue("job", tx=connection)
+
+
+def test_joining_a_transaction_that_has_read_does_not_abort_it(open_store: OpenStore, path: Path) -> None:
+    restore_release("0.2.0", path)
+    queue = open_store(create=False).queue("receipts")
+    with connect(path) as connection:
+        connection.execute("BEGIN")
+        connection.execute("SELECT * FROM rota_meta").fetchall()
+        queue.enqueue("receipt", tx=connection)
+        connection.execute("COMMIT")
+
+    assert queue.claim_one().payload == "receipt"
+
+
+def test_a_read_only_file_of_the_last_release_opens(
+    open_store: OpenStore, path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    restore_release("0.2.0", path)
+    # SQLite falls back to this mode without write permission, which root always has.
+    open_file = DatabaseFile.open
+    monkeypatch.setattr(DatabaseFile, "open", lambda file, mode: open_file(file, "ro"))
+
+    queue = open_store().queue("mails")
+
+    assert queue.stats().pending
+    with pytest.raises(rota.EngineUnavailable, match="write permission"):
+        queue.enqueue("job")
+
+
+@pytest.mark.parametrize("options", [{}, {"migrate": True}], ids=["default", "migrate"])
 def test_the_callers_transaction_postpones_the_migration_from_the_last_release(
-    open_store: OpenStore, path: Path
+    open_store: OpenStore, path: Path, options: dict[str, bool]
 ) -> None:
     restore_release("0.2.0", path)
     with connect(path) as connection:
         connection.execute("BEGIN IMMEDIATE")
-        with pytest.raises(rota.EngineBusy):
-            open_store(migrate=True, busy_timeout=0.01)
-        queue = open_store(busy_timeout=FOREVER).queue("receipts")
+        queue = open_store(busy_timeout=FOREVER, **options).queue("receipts")
         queue.enqueue("receipt", tx=connection)
         connection.execute("COMMIT")
     assert schema_version(path) == 3

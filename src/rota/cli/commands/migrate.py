@@ -23,6 +23,7 @@ def migrate(ctx: CliContext, sql: bool) -> None:
         return
     is_created = ctx.create_if_named(migrate=True)
     store = ctx.store
+    store.session.engine.finish_migration()
     version = store.diagnostics().get("schema_version")
     applied = list(store.session.engine.applied_migrations)
     text = f"Created the store {store.url}." if is_created else f"The schema of {store.url} is up to date."

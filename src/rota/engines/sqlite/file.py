@@ -57,8 +57,6 @@ class DatabaseFile:
         self.is_outdated = False
         """Whether the schema still has to be migrated."""
         self.migrates_on_open = create or migrate
-        self.must_migrate = migrate
-        """Whether the user has asked for the migration, so that it cannot be postponed."""
         self.applied_migrations: list[str] = []
         self._create = create
         _creation_mutex.get().run(busy_timeout, self._ensure_exists)
