@@ -16,8 +16,10 @@ from django.core.management import CommandError, call_command
 from django.db import transaction
 
 import rota
+from rota.contrib.django.apps import migrate
 from rota.contrib.django.management.commands.rota_worker import Command
 from rota.utils.notifier import queue_address
+from support.sqlite import report_worker, restore_release
 
 from .project import Project, framework, project
 
@@ -151,6 +153,18 @@ def test_enqueue_without_tables_suggests_migrate(tmp_path: Path) -> None:
         with pytest.raises(rota.EngineBusy) as caught:
             site.jobs.add.enqueue(1)
     assert "Rota's tables are created by `manage.py migrate`" in caught.value.__notes__[0]
+
+
+def test_the_refusal_beside_an_old_worker_does_not_suggest_migrate(tmp_path: Path) -> None:
+    restore_release("0.1.0", path := tmp_path / "old.db")
+    with project(f"sqlite:///{path}") as site:
+        report_worker(path, "old", "0.1.0", 1_700_000_000)
+        with pytest.raises(rota.SchemaMismatch, match="stop them") as caught:
+            site.jobs.add.enqueue(1)
+        assert not hasattr(caught.value, "__notes__")
+
+        with pytest.raises(CommandError, match="stop them"):
+            migrate(site.alias, verbosity=0)
 
 
 def test_a_worker_without_tables_suggests_migrate(postgres_url: str, caplog: pytest.LogCaptureFixture) -> None:

@@ -107,7 +107,8 @@ class Transport(virtual.Transport):
             try:
                 call_store(lambda: self.brokers.get().store().session.engine.poll([BINDINGS_QUEUE]))
             except SchemaMismatch as error:
-                error.add_note("In Django, add rota.contrib.django to INSTALLED_APPS and run `manage.py migrate`.")
+                if error.sql:  # Migrating does not cure any other mismatch.
+                    error.add_note("In Django, add rota.contrib.django to INSTALLED_APPS and run `manage.py migrate`.")
                 raise
         return super().establish_connection()
 
