@@ -16,6 +16,8 @@ from typing import Any
 import pytest
 
 import rota
+from rota.engines.sqlite import read_lock
+from rota.engines.sqlite.file import DatabaseFile
 from support.sqlite import OpenStore, connect, count_jobs_externally, writer_of
 from support.wait import WAIT_TIMEOUT, until
 
@@ -148,6 +150,8 @@ import gevent, gevent.monkey
 if sys.argv[1] == "before opening":
     gevent.monkey.patch_all()
 import rota
+from rota.engines.sqlite import read_lock
+from rota.engines.sqlite.file import DatabaseFile
 store = rota.open("sqlite:///rota.db?busy_timeout=60&durability=normal")
 if sys.argv[1] == "after opening":
     gevent.monkey.patch_all()
@@ -168,3 +172,47 @@ assert consumer.value.ack()
     subprocess.run([sys.executable, "-c", program, patch], check=True, cwd=path.parent, timeout=WAIT_TIMEOUT)
 
     assert count_jobs_externally(path) == 39
+
+
+def test_a_transaction_that_is_dropped_after_its_store_was_closed_closes_the_connection(
+    store: rota.Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("rota.engines.sqlite.connection.CLOSE_TIMEOUT", 0)
+    transaction = store.session.engine.begin()
+    connection = transaction.connection
+    store.close()
+
+    del transaction
+    gc.collect()
+
+    with pytest.raises(sqlite3.ProgrammingError, match="closed"):
+        connection.execute("SELECT 1")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the read lock")
+@pytest.mark.parametrize("step", ["acquire", "release"])
+def test_an_interrupt_while_connecting_or_closing_leaves_no_connection_open(
+    path: Path, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    def open_and_record(file: DatabaseFile, mode: Any) -> sqlite3.Connection:
+        opened.append(open_file(file, mode))
+        return opened[-1]
+
+    def interrupt(*args: Any) -> None:
+        if step == "release":
+            release(*args)
+        raise KeyboardInterrupt
+
+    opened: list[sqlite3.Connection] = []
+    open_file, release = DatabaseFile.open, read_lock.release
+    rota.open(f"sqlite:///{path}?durability=normal").close()
+    monkeypatch.setattr(DatabaseFile, "open", open_and_record)
+    monkeypatch.setattr(read_lock, step, interrupt)
+
+    with pytest.raises(KeyboardInterrupt):
+        rota.open(f"sqlite:///{path}?durability=normal").close()
+
+    assert opened
+    for connection in opened:
+        with pytest.raises(sqlite3.ProgrammingError, match="closed"):
+            connection.execute("SELECT 1")

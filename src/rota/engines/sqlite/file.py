@@ -114,12 +114,13 @@ class DatabaseFile:
                 connection.execute("PRAGMA query_only = ON")
             else:
                 self._prepare_writer(connection, version, now, migrate)
+            self._wal_ids[connection] = wal_id = file_id(self._wal_path)
+            if wal_id is not None:  # In other journal modes, a read lock would block every writer.
+                self._read_locks[connection] = read_lock.acquire(self.path, self.id)
         except BaseException:
+            self._wal_ids.pop(connection, None)
             connection.close()
             raise
-        self._wal_ids[connection] = wal_id = file_id(self._wal_path)
-        if wal_id is not None:  # In other journal modes, a read lock would block every writer.
-            self._read_locks[connection] = read_lock.acquire(self.path, self.id)
         return connection
 
     def open(self, mode: Literal["ro", "rw"]) -> sqlite3.Connection:
@@ -221,12 +222,16 @@ class DatabaseFile:
     def disconnect(self, connection: sqlite3.Connection) -> None:
         """Close a connection. The last one to close checkpoints the WAL and deletes it."""
         wal_id = self._wal_ids.pop(connection, None)
-        if (descriptor := self._read_locks.pop(connection, None)) is not None:
-            read_lock.release(descriptor, self.id)
-        if self._can_checkpoint(wal_id):
-            connection.close()
-        else:
-            _close_without_checkpoint(connection)
+        can_checkpoint = False
+        try:
+            if (descriptor := self._read_locks.pop(connection, None)) is not None:
+                read_lock.release(descriptor, self.id)
+            can_checkpoint = self._can_checkpoint(wal_id)
+        finally:
+            if can_checkpoint:
+                connection.close()
+            else:
+                _close_without_checkpoint(connection)
         read_lock.close_unused()
 
     def _can_checkpoint(self, wal_id: FileId | None) -> bool:
