@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import threading
 from dataclasses import replace
@@ -10,6 +11,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.model.checkpoints import MAX_CLAIMED_NAMES, STARTED
 from rota.testing import ManualClock
 from rota.utils.validation import MAX_HEADER_BYTES
 from support.wait import WAIT_TIMEOUT, until
@@ -172,6 +174,85 @@ def test_each_step_of_a_workflow_gets_the_tasks_attempts(shop: Shop) -> None:
     shop.work()
 
     assert ("".join(calls), result.record().state) == ("aabbcc", "dead")
+
+
+@pytest.mark.parametrize("steps", [0, MAX_CLAIMED_NAMES])
+@pytest.mark.parametrize("cleanup_fails", [False, True])
+def test_a_cancel_during_a_failing_last_attempt_runs_the_cleanup(shop: Shop, steps: int, cleanup_fails: bool) -> None:
+    calls: list[str] = []
+
+    def ship() -> None:
+        calls.append("ship")
+        assert result.cancel()
+        raise OSError
+
+    def refund() -> None:
+        calls.append("refund")
+        if cleanup_fails:
+            raise OSError
+
+    @shop.app.task(max_attempts=1)
+    def charge() -> None:
+        job = rota.current_job()
+        for n in range(steps):
+            job.step(f"pack {n}", int)
+        try:
+            job.step("ship", ship)
+        except rota.Cancelled:
+            job.step("refund", refund)
+            raise
+
+    result = shop.by_name.enqueue()
+    shop.work()
+
+    assert calls == ["ship", "refund"]
+    assert [job.state for job in shop.queue.jobs()] == ["dead"] * cleanup_fails
+
+
+@pytest.mark.parametrize(("crashes", "cleanups"), [("cancel, crash", 1), ("crash, cancel, crash", 0)])
+def test_only_a_cancel_during_a_crashed_attempt_earns_another(shop: Shop, crashes: str, cleanups: int) -> None:
+    calls: list[str] = []
+
+    @shop.app.task(max_attempts=1)
+    def charge() -> None:
+        try:
+            rota.current_job().step("ship", calls.append, "ship")
+        except rota.Cancelled:
+            calls.append("refund")
+            raise
+
+    result = shop.by_name.enqueue()
+    job = shop.queue.claim_one(visibility=1)
+    assert job.context.engine.signal(job.id, STARTED, "")
+    for event in crashes.split(", "):
+        if event == "cancel":
+            assert result.cancel()
+        else:
+            shop.queue.claim_one(visibility=1)
+            shop.clock.advance(2)
+    shop.work()
+
+    assert calls == ["refund"] * cleanups
+
+
+@MEMORY
+def test_a_graceful_shutdown_leaves_the_only_attempt_unused(store: rota.Store, running: Any) -> None:
+    app, runs = rota.App(store), []
+
+    @app.task(name="charge", max_attempts=1)
+    async def charge() -> None:
+        runs.append(rota.current_job().attempts)
+        if len(runs) == 1:
+            await asyncio.Event().wait()
+
+    result = rota.App(store).by_name("charge", keep_done=60).enqueue()
+    worker = running(app, grace=0)
+    until(lambda: runs)
+    worker.stop()
+    running(app)
+
+    until(lambda: result.record().state == "done")
+    assert runs == [1, 1]
 
 
 @MEMORY

@@ -231,6 +231,25 @@ def test_a_waiting_request_can_end_the_delay_of_a_settlement(
     assert (queue.claim_one() is not None) == (is_requested and wake_on_cancel)
 
 
+@pytest.mark.parametrize("is_requested", [False, True])
+@pytest.mark.parametrize("wake_on_cancel", [False, True])
+def test_a_last_retry_dead_letters_unless_it_finds_a_request(
+    queue: Any, is_requested: bool, wake_on_cancel: bool
+) -> None:
+    """Contract: F16, P5."""
+    queue.enqueue("x", max_attempts=3)
+    job = queue.claim_one()
+    engine, is_spared = job.context.engine, is_requested and wake_on_cancel
+    assert engine.signal(job.id, "workflow", "")
+    assert not is_requested or engine.request_cancel(job.id)
+
+    states = engine.settle([Settlement(job.claim, "retry", HOUR, wake_on_cancel=wake_on_cancel, is_last=True)])
+
+    assert states == ["pending" if is_spared else "dead"]
+    assert queue.get_job(job.id).reason == (None if is_spared else "max attempts exceeded")
+    assert (queue.claim_one() is not None) == is_spared
+
+
 @pytest.mark.parametrize("state", ["running", "lease expired"])
 def test_only_a_valid_lease_ends_a_job_as_cancelled(queue: Any, clock: ManualClock, state: str) -> None:
     """Contract: F16."""

@@ -58,6 +58,19 @@ def test_update_repositions_a_job_except_in_its_ordered_group(store: Any, queue:
     assert (drain(queue), drain(ordered)) == (["a"], ["a", "b", "c"])
 
 
+@pytest.mark.parametrize("is_dead", [False, True])
+@pytest.mark.parametrize(("headers", "expected"), [(None, {"a": "1"}), ('{"b":"2"}', {"b": "2"}), ("{}", {})])
+def test_update_can_replace_headers(queue: Any, is_dead: bool, headers: str | None, expected: dict[str, str]) -> None:
+    """Contract: P5."""
+    job_id = queue.enqueue("x", headers={"a": "1"}, name="send", keep_done=60)
+    assert not is_dead or queue.claim_one().fail()
+    before, row = queue.get_job(job_id), queue.context.engine.get(job_id)
+
+    assert queue.context.engine.update([JobUpdate(row, row.payload, 0, row.run_at, 5, headers)]) == [job_id]
+
+    assert queue.get_job(job_id) == replace(before, max_attempts=5, headers=expected)
+
+
 @pytest.mark.parametrize("event", ["claim", "retry", "release", "update", "cancel"])
 def test_update_leaves_a_job_that_has_changed_since_it_was_read(queue: Any, engine: Engine, event: str) -> None:
     """Contract: Q17."""

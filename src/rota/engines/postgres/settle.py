@@ -77,7 +77,7 @@ def _encode(settlement: Settlement) -> dict[str, Any]:
     fields = {
         "id": claim.id,
         "token": claim.token,
-        "outcome": "last retry" if settlement.is_last else settlement.outcome,
+        "outcome": _encode_outcome(settlement),
         "delay": settlement.delay,
         "error": settlement.error,
         "cause": settlement.error and tracebacks.error_cause(settlement.error),
@@ -90,6 +90,13 @@ def _encode(settlement: Settlement) -> dict[str, Any]:
         fields["pause_group"] = WHOLE_QUEUE if settlement.pause == "queue" else claim.group
         fields["pause_for"] = settlement.pause_for
     return without_nulls(fields)
+
+
+def _encode_outcome(settlement: Settlement) -> str:
+    """Fold `is_last` into the outcome, since the SQL type `settlement` has no field for it."""
+    if not settlement.is_last:
+        return settlement.outcome
+    return "last retry unless cancelled" if settlement.wake_on_cancel else "last retry"
 
 
 def heartbeat(
