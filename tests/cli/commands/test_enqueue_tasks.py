@@ -107,15 +107,17 @@ def test_without_an_app_the_commands_defaults_apply(shell: Shell, run_here: Run)
 
 @pytest.mark.parametrize("source", [["{}"], ["--jsonl", "orders.jsonl"]])
 @pytest.mark.parametrize(
-    ("queue", "flags", "limit"), [("jobs", [], 1), ("jobs", ["--max-attempts", "3"], 3), ("events", [], 3)]
+    ("queue", "flags", "limit"),
+    [("jobs", [], 1), ("jobs", ["--max-attempts", "3"], 3), ("events", [], 1), ("unlimited", [], 1)],
 )
 def test_without_an_app_the_worker_applies_the_tasks_lower_limit(
     shell: Shell, run_here: Run, source: list[str], queue: str, flags: list[str], limit: int
 ) -> None:
     write_files(shell.directory, {"orders.jsonl": "{}\n"})
     with shell.open() as store:
-        store.transport("events", max_attempts=3).publish("other", {})
-        store.queue("events").purge()
+        for name, attempts in ("events", 5), ("unlimited", None):
+            store.transport(name, max_attempts=attempts).publish("other", {})
+            store.queue(name).purge()
         app, seen = rota.App(store), []
         app.task(name="charge", queue=queue, max_attempts=1)(lambda: seen.append(rota.current_job().max_attempts))
 

@@ -100,13 +100,15 @@ def test_job_is_the_same_as_from_python(
 
 
 @pytest.mark.parametrize(
-    ("queue", "given", "limit"), [("jobs", {}, 1), ("jobs", {"max_attempts": 3}, 3), ("events", {}, 3)]
+    ("queue", "given", "limit"),
+    [("jobs", {}, 1), ("jobs", {"max_attempts": 3}, 3), ("events", {}, 1), ("unlimited", {}, 1)],
 )
 def test_the_tasks_lower_limit_replaces_only_the_default(
     store: rota.Store, db: psycopg.Connection[Any], queue: str, given: dict[str, int], limit: int
 ) -> None:
-    store.transport("events", max_attempts=3).publish("other", {})
-    store.queue("events").purge()
+    for name, attempts in ("events", 5), ("unlimited", None):
+        store.transport(name, max_attempts=attempts).publish("other", {})
+        store.queue(name).purge()
     app, seen = rota.App(store), []
     app.task(name="mail", queue=queue, max_attempts=1)(lambda: seen.append(rota.current_job().max_attempts))
 
