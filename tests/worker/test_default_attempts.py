@@ -255,6 +255,31 @@ def test_a_graceful_shutdown_leaves_the_only_attempt_unused(store: rota.Store, r
     assert runs == [1, 1]
 
 
+def test_a_producers_test_sees_an_ordinary_job() -> None:
+    frontend = rota.App("memory://")
+    with frontend.testing() as jobs:
+        charge = frontend.by_name("charge")
+        charge.enqueue(order=1)
+
+        assert jobs.enqueued() == [charge.item(order=1)]
+        assert [(job.headers, job.max_attempts) for job in jobs.records()] == [({}, 3)]
+
+
+def test_eager_mode_applies_the_tasks_limit() -> None:
+    app, runs = rota.App("memory://"), []
+    by_name = app.by_name("charge", backoff=0)  # Before the app has the task.
+
+    @app.task(name="charge", max_attempts=1)
+    def charge() -> None:
+        runs.append(rota.current_job().max_attempts)
+        raise ConnectionError
+
+    with app.testing(eager=True, raises=True) as jobs:
+        with pytest.raises(ConnectionError):
+            by_name.enqueue()
+        assert (runs, [job.state for job in jobs.records()]) == ([1], ["dead"])
+
+
 @MEMORY
 def test_a_handler_is_not_affected(shop: Shop) -> None:
     shop.app.handler("raw")(lambda job: shop.limits.append(job.max_attempts) or 1 / 0)

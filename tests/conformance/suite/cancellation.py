@@ -236,7 +236,7 @@ def test_a_waiting_request_can_end_the_delay_of_a_settlement(
 def test_a_last_retry_dead_letters_unless_it_finds_a_request(
     queue: Any, is_requested: bool, wake_on_cancel: bool
 ) -> None:
-    """Contract: F16, P5."""
+    """Contract: F16, Q7."""
     queue.enqueue("x", max_attempts=3)
     job = queue.claim_one()
     engine, is_spared = job.context.engine, is_requested and wake_on_cancel

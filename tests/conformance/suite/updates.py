@@ -61,7 +61,7 @@ def test_update_repositions_a_job_except_in_its_ordered_group(store: Any, queue:
 @pytest.mark.parametrize("is_dead", [False, True])
 @pytest.mark.parametrize(("headers", "expected"), [(None, {"a": "1"}), ('{"b":"2"}', {"b": "2"}), ("{}", {})])
 def test_update_can_replace_headers(queue: Any, is_dead: bool, headers: str | None, expected: dict[str, str]) -> None:
-    """Contract: P5."""
+    """Contract: Q17."""
     job_id = queue.enqueue("x", headers={"a": "1"}, name="send", keep_done=60)
     assert not is_dead or queue.claim_one().fail()
     before, row = queue.get_job(job_id), queue.context.engine.get(job_id)

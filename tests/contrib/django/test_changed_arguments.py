@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from rota.model.rows import JobUpdate
+
 from .project import Project, framework
 
 TASKS = ["add", "aadd", "translated_add", "price", "aprice"]
@@ -43,6 +45,29 @@ def test_a_job_with_a_new_keyword_waits_for_a_day(site: Project, events: list[st
     result.refresh()
     assert result.status == events[-1] == "FAILED"
     assert "rounding" in result.errors[-1].traceback
+
+
+@pytest.mark.parametrize("name", ["add", "aadd"])
+def test_a_job_from_the_release_with_the_first_codec_waits(site: Project, events: list[str], name: str) -> None:
+    """Contract: P5."""
+    result = getattr(site.jobs, name).enqueue(1, 2)
+    queue = site.store.queue()
+    engine, (job,) = queue.context.engine, queue.jobs()
+    plain = engine.get(job.id)
+
+    def store_payload(text: str) -> None:
+        row = engine.get(job.id)
+        assert engine.update([JobUpdate(row, text, row.priority, row.run_at, row.max_attempts)])
+
+    store_payload("~encrypted")
+    site.drain()
+    (job,) = queue.jobs()
+    assert (job.state, job.attempts, job.releases, events) == ("pending", 0, 1, [])
+
+    store_payload(plain.payload)
+    site.drain(advance=True)
+    result.refresh()
+    assert (result.status, result.attempts) == ("SUCCESSFUL", 1)
 
 
 def test_the_next_release_runs_the_job(site: Project, monkeypatch: pytest.MonkeyPatch) -> None:
