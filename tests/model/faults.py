@@ -13,6 +13,7 @@ from rota.model.rows import (
     ClaimResult,
     EnqueueResult,
     JobRow,
+    JobUpdate,
     NewJob,
     Position,
     RedriveRow,
@@ -486,6 +487,27 @@ class OutputAllowsAReplacement(Model):
 
     def has_state(self, job: Job) -> bool:
         return bool(job.checkpoints)
+
+
+class LastRetryIsAnOrdinaryOne(Model):
+    """Q7"""
+
+    def settle_one(self, settlement: Settlement) -> Settled:
+        return super().settle_one(settlement._replace(is_last=False))
+
+
+class LastRetryIgnoresARequest(Model):
+    """F16"""
+
+    def settle_one(self, settlement: Settlement) -> Settled:
+        return super().settle_one(settlement._replace(wake_on_cancel=False) if settlement.is_last else settlement)
+
+
+class UpdateKeepsTheHeaders(Model):
+    """Q17"""
+
+    def update(self, updates: Sequence[JobUpdate], move_to: Any = None) -> list[int]:
+        return super().update([update._replace(headers=None) for update in updates], move_to)
 
 
 FAULTS = [fault for fault in Model.__subclasses__() if fault.__module__ == __name__]
