@@ -16,7 +16,7 @@ import rota
 from rota.model.rows import WorkerReport
 from rota.testing import ManualClock
 from rota.worker.maintenance import declared_schedules, reporter, scheduler
-from support.wait import until
+from support.wait import WAIT_TIMEOUT, until
 from support.workers import ANY_ENGINE, MEMORY, WorkerThread, logged
 
 TICK = 6
@@ -183,19 +183,61 @@ def test_a_worker_that_the_others_take_for_lost_does_not_fight_back(fleet: Fleet
 
 
 @MEMORY
+def test_a_limit_that_an_older_worker_restores_after_data_loss_is_overruled(fleet: Fleet) -> None:
+    fleet.start(0)
+    fleet.start(1, "new")
+    engine = fleet.store.session.engine
+    registered_at = engine.monitoring.registered_at
+    fleet.muted.add("new")
+    with pytest.MonkeyPatch.context() as patch:
+        known = registered_at("new")  # That worker is slower to reconnect, and so to notice the loss.
+        patch.setattr(engine.monitoring, "registered_at", lambda id: known if id == "new" else registered_at(id))
+        fleet.expect(0)
+        engine.transfer.clear()
+        until(lambda: fleet.in_force() == (0, 0))
+
+    fleet.muted.clear()
+    fleet.expect(1)
+
+
+@MEMORY
 def test_a_drain_is_overruled_and_an_operators_pause_and_deletion_stay(fleet: Fleet) -> None:
     schedules = fleet.store.schedules
     fleet.start(1)
     schedules.pause("bill")
 
     fleet.app(0).drain()
-    until(lambda: fleet.tick() or schedules.get("bill").when == CRONS[1])
+    fleet.expect(1)
     assert schedules.get("bill").paused
 
     fleet.app(0).drain()
     schedules.delete("bill")
     fleet.tick(4)
     assert schedules.get("bill") is None
+
+
+@MEMORY
+def test_a_limit_that_is_stored_in_the_middle_of_a_check_is_overruled(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fleet.start(1)
+    notes = type(fleet.store.session.engine.notes)
+    between, is_checking, has_drained = notes.between, threading.Event(), threading.Event()
+
+    def read_late(*arguments: Any) -> Any:
+        if not is_checking.is_set():
+            is_checking.set()
+            has_drained.wait(WAIT_TIMEOUT)
+        return between(*arguments)
+
+    fleet.tick()
+    monkeypatch.setattr(notes, "between", read_late)
+    until(is_checking.is_set)
+    fleet.app(0).drain()
+    assert fleet.in_force()[1] == 0
+    has_drained.set()
+
+    fleet.expect(1)
 
 
 @MEMORY
