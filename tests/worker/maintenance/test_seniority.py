@@ -284,3 +284,23 @@ def test_any_of_many_schedules_is_restored_and_the_report_stays_small(
     until(lambda: fleet.tick() or steps() == ["copy", "delete"])
     (row,) = fleet.store.session.engine.monitoring.workers()[1]
     assert len(json.loads(row.about)["schedules"]) == 4 * 60
+
+
+@MEMORY
+def test_checking_many_schedules_takes_few_reads(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> None:
+    app, table, calls = rota.App(fleet.store), fleet.store.session.engine.schedules, Counter[str]()
+    task = app.task(name="export")(lambda: None)
+    for number in range(250):
+        app.schedule("0 0 29 2 *", task.item(), name=f"tenant-{number}")
+    fleet.workers[fleet.running(app, worker_id="new")] = "new"
+    until(lambda: len(table.page(250, None)) == 250)
+
+    def count(name: str) -> None:
+        method = getattr(table, name)
+        monkeypatch.setattr(table, name, lambda *arguments: calls.update([name]) or method(*arguments))
+
+    count("read")
+    count("page")
+    until(lambda: fleet.tick() or calls["page"] >= 5 or calls["read"] >= 100)
+
+    assert calls["read"] <= 2 * calls["page"]

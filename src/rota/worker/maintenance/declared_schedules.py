@@ -105,8 +105,12 @@ class DeclaredSchedules:
         """Return the rows to check. The schedules that are paused or far from due take turns."""
         rows = {row.name: row for row in upcoming if row.name in self._own}
         if not self._unread:
-            self._unread += [name for name in self._own if name not in rows]
+            self._unread += sorted(self._own.keys() - rows.keys())
         turn = {self._unread.popleft() for _ in range(min(READS_PER_CHECK, len(self._unread)))}
+        if len(turn) > 2:
+            # One page usually has all but the first, even with other schedules in between. The rest are read singly.
+            page = self._session.engine.schedules.page(2 * len(turn), min(turn))
+            rows |= {row.name: row for row in page if row.name in turn}
         if names := (turn | self._mine_to_restore) - rows.keys():
             raise_first(self._session.engine.pipeline([self._read_into(rows, name) for name in names]))
         return list(rows.values())
