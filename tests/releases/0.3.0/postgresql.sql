@@ -822,9 +822,9 @@ BEGIN
     v_job.on_conflict := coalesce(on_conflict, 'return');
     v_job.headers := _private__checked_headers(headers);
    
-    IF max_attempts = -2147483647 AND NOT v_options.transport THEN
+    IF max_attempts = -2147483647 THEN
         v_job.headers := coalesce(headers, '{}')
-            || jsonb_build_object('rota-default-attempts', 3 || ' ' || task);
+            || jsonb_build_object('rota-default-attempts', coalesce(v_options.default_attempts::text, 'inf') || ' ' || task);
     END IF;
     v_job.visibility := 300000000;
     v_job.max_attempts := max_attempts;
@@ -1251,7 +1251,7 @@ INSERT INTO rota.limits VALUES ('group:calls', NULL, NULL, 100000, NULL, NULL, 
 INSERT INTO rota.limits VALUES ('group:callsx', 3, '10/s', 100000, 1, NULL, 0, 0, '{}');
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 7, 4, '34b5f086e215d781', '2027-01-08 16:59:12.726198+00', false, '2027-01-08 16:59:12.468879+00', 16386);
+INSERT INTO rota.meta VALUES (true, 7, 4, 'e5ef1fa49dc889a3', '2027-01-08 17:20:23.001002+00', false, '2027-01-08 17:20:22.693349+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
 INSERT INTO rota.pauses VALUES ('rota.bindings', 'schedule c15c2e281ec790d7 manual', 1800000033000000, 1834560033000000, '131 1800000033000000');
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 79 died: the step is wrong');
