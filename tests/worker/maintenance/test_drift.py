@@ -11,7 +11,7 @@ import pytest
 import rota
 from rota.model import rules
 from rota.testing import ManualClock
-from rota.worker.maintenance import declared_schedules
+from rota.worker.maintenance import drift
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import MEMORY, WorkerThread, logged
 
@@ -83,7 +83,7 @@ def test_same_schedule_with_other_headers_or_order_is_not_logged(
     caplog: pytest.LogCaptureFixture,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(declared_schedules, "ROLLOUT_TIME", 1)
+    monkeypatch.setattr(drift, "ROLLOUT_TIME", 1)
     running(fleet.app("a", "b"))
     fleet.tick(1, "a", "b")
 
@@ -108,8 +108,8 @@ def test_rolling_deployment_is_only_logged_if_it_never_ends(
     fleet.tick(4, "new")
     assert not logged(caplog, "schedule_differs")
 
-    monkeypatch.setattr(rules, "LOST_AFTER", declared_schedules.ROLLOUT_TIME)
-    monkeypatch.setattr(declared_schedules, "ROLLOUT_TIME", 1)
+    monkeypatch.setattr(rules, "LOST_AFTER", drift.ROLLOUT_TIME)
+    monkeypatch.setattr(drift, "ROLLOUT_TIME", 1)
     fleet.tick(2, "new")
     assert len(until(lambda: logged(caplog, "schedule_differs"))) == 1
 

@@ -15,7 +15,7 @@ import pytest
 import rota
 from rota.model.rows import WorkerReport
 from rota.testing import ManualClock
-from rota.worker.maintenance import declared_schedules, reporter, scheduler
+from rota.worker.maintenance import drift, reporter, scheduler
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import ANY_ENGINE, MEMORY, WorkerThread, logged
 
@@ -276,7 +276,7 @@ def test_any_of_many_schedules_is_restored_and_the_report_stays_small(
         schedule = fleet.store.schedules.get(f"tenant-{59:040}")
         return schedule and schedule.item.payload["steps"]
 
-    monkeypatch.setattr(declared_schedules, "READS_PER_CHECK", 4)
+    monkeypatch.setattr(drift, "READS_PER_CHECK", 4)
     fleet.workers[fleet.running(app("copy", "delete"), worker_id="new")] = "new"
     until(steps)
     app("delete", "copy").drain()
