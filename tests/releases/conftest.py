@@ -55,6 +55,6 @@ def fleet(
     fixture = {"postgresql": "empty_postgres_url", "valkey": "valkey_url"}.get(engine)
     url = request.getfixturevalue(fixture) if fixture else f"sqlite:///{tmp_path}/shop.db?durability=normal&timeout=60"
     yield (fleet := Fleet(tmp_path, url, check_out))
-    for process in fleet.processes:
+    for process in fleet.processes + fleet.piped:
         process.kill()
         process.wait()

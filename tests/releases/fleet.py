@@ -26,6 +26,8 @@ class Fleet:
         self.folder, self.url = folder, url
         self._check_out = check_out
         self.processes: list[subprocess.Popen[bytes]] = []
+        self.piped: list[subprocess.Popen[bytes]] = []
+        """Whoever starts one of these waits for it, and may expect it to fail."""
         shutil.copy(Path(__file__).with_name("shop.py"), folder)
         (folder / "events.log").touch()
 
@@ -33,8 +35,7 @@ class Fleet:
         root = ROOT if version == NEW else self._check_out(version)
         environment = os.environ | {"ROTA_URL": self.url, "PYTHONPATH": str(root / "src")}
         process = subprocess.Popen([sys.executable, *arguments], cwd=self.folder, env=environment, **pipes)
-        if not pipes:  # Otherwise the caller waits for it, and may expect it to fail.
-            self.processes.append(process)
+        (self.piped if pipes else self.processes).append(process)
         return process
 
     def run(self, version: str, *arguments: str) -> None:

@@ -40,8 +40,10 @@ def test_no_job_is_lost_repeated_or_reordered(fleet: Fleet, engine: str) -> None
     fleet.wait_for_report(OLD)  # It must not be taken for a worker that the migration locks out.
 
     # On the other engines, a call and a migration exclude each other.
-    with calls_under_way(fleet.url) if engine == "postgresql" else nullcontext():
-        rota.open(fleet.url, migrate=True).close()
+    calls = calls_under_way(fleet.url) if engine == "postgresql" else nullcontext()
+    with calls, rota.open(fleet.url, migrate=True) as store:
+        store.session.engine.finish_migration()  # On SQLite, opening alone does not insist.
+    assert store.session.engine.applied_migrations or engine == "valkey"
     producers += [fleet.start(NEW, "shop.py", "bob"), fleet.start(OLD, "shop.py", "cy")]
     fleet.wait_for_work(OLD, "bob")
 

@@ -200,12 +200,22 @@ class Program:
             check(lambda: payload(store.get_job(holder)), expected, own)
         assert {job.group: job.payload for job in queue.jobs()} == (committed if self.is_separate else current)
         assert queue.stats().pending == len(committed)
+        for effect in self.uncommitted("publish")[-1:]:
+            with pytest.raises(rota.TransactionError):
+                store.get_job(self.ids[effect.number])
+        if self.uncommitted("replace", key=key):
+            with pytest.raises(rota.TransactionError):
+                store.erase_group(key)
+        if self.is_separate and changes:
+            with pytest.raises(rota.TransactionError):
+                queue.update(where=rota.JobFilter(group=key), priority=1)
         if changes:
             with pytest.raises(rota.TransactionError):
                 queue.purge()
         own = self.uncommitted("put schedule", "delete schedule", key=key)
         expected = schedules(self.committed + own).get(key)
         check(lambda: (schedule := store.schedules.get(key)) and schedule.item.payload, expected, own)
+        check(lambda: bool(store.schedules.next(key)), expected is not None, own)
 
     def ack(self) -> None:
         has_write = bool(self.uncommitted(*WRITES, "duplicate"))

@@ -10,10 +10,13 @@ from typing import Any
 
 import pytest
 import sqlalchemy as sa
+from flask import Flask
+from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
 
 import rota
+import rota.contrib.flask
 from rota.contrib.sqlalchemy import install
 
 from .shop import Base, Order, Shop
@@ -218,13 +221,19 @@ def test_a_role_that_cannot_ack_commits_first(shop: Shop, driver: str, rights: s
 
 @on_postgresql
 @pytest.mark.parametrize("driver", ["psycopg", "psycopg2", "asyncpg"])
-@pytest.mark.parametrize("has_written", [False, True])
-def test_an_ignored_error_does_not_lose_writes(shop: Shop, driver: str, has_written: bool) -> None:
+@pytest.mark.parametrize("first", ["select", "insert", "select from an insert"])
+def test_an_ignored_error_does_not_lose_writes(shop: Shop, driver: str, first: str) -> None:
+    insert, has_written = sa.insert(Order).values(status="lost"), first != "select"
+    statements: dict[str, Any] = {
+        "select": sa.select(sa.select(Order).cte()),
+        "insert": insert,
+        "select from an insert": sa.select(insert.returning(Order.id).cte()),
+    }
     create: Any = create_async_engine if driver == "asyncpg" else sa.create_engine
     db = install(shop.app, create(shop.url.set(drivername=f"postgresql+{driver}"), poolclass=sa.NullPool))
 
     def write(session: Session) -> None:
-        session.execute(sa.insert(Order).values(status="lost") if has_written else sa.select(Order))
+        session.execute(statements[first])
         with suppress(sa.exc.IntegrityError):
             session.execute(sa.insert(Order).values(id=1, status="again"))
 
@@ -261,15 +270,25 @@ def record_statements(engine: sa.Engine) -> list[str]:
     return statements
 
 
-@pytest.mark.parametrize("kind", ["installed", "session", "scoped", "connection"])
+@pytest.mark.parametrize("kind", ["installed", "session", "scoped", "connection", "flask"])
 def test_a_job_that_does_not_use_its_session_makes_no_query(shop: Shop, ledger: sa.Engine, kind: str) -> None:
     def own() -> Iterator[Any]:
         with shop.engine.begin() if kind == "connection" else Session(shop.engine) as value:
             yield scoped_session(sessionmaker(shop.engine)) if kind == "scoped" else value
 
-    db = install(shop.app, shop.engine) if kind == "installed" else shop.app.around(own)
+    db: Any
+    engine = shop.engine
+    if kind == "flask":
+        web = Flask(__name__)
+        web.config.update(SQLALCHEMY_DATABASE_URI=shop.url, SQLALCHEMY_ENGINE_OPTIONS={"poolclass": sa.NullPool})
+        extension = SQLAlchemy(web)
+        rota.contrib.flask.install(shop.app, web)
+        with web.app_context():
+            db, engine = extension.session, extension.engine
+    else:
+        db = install(shop.app, engine) if kind == "installed" else shop.app.around(own)
     entries = install(shop.app, ledger)
-    statements = record_statements(shop.engine)
+    statements = record_statements(engine)
 
     @shop.app.task
     def flow() -> None:

@@ -68,6 +68,7 @@ def test_a_refused_parallel_step_gives_up_its_scoped_sessions_locks(shop: Shop) 
 
     with shop.app.testing() as shop.jobs:
         assert shop.run(flow) == ("dead", [])
+    assert "has uncommitted writes in" in shop.error
     assert not used[0].in_transaction()
 
 
@@ -95,6 +96,7 @@ def test_an_atomic_step_that_writes_elsewhere_is_refused_before_it_commits(shop:
         rota.current_job().step("book", book)
 
     assert shop.run(flow) == ("dead", [])
+    assert ("has uncommitted writes in" if kind == "hand-written" else "session that it is passed") in shop.error
 
 
 def test_flasks_other_database_commits_before_an_atomic_step(shop: Shop, tmp_path: Path) -> None:

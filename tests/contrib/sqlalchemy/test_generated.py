@@ -284,7 +284,9 @@ class Runner:
         task = self.app.task(name="generated", backoff=0, max_attempts=20, keep_done=10**6)(function)
         with self.app.testing(store_url if self.program.is_store_in_shop else "memory://") as jobs:
             result = task.enqueue()
-            while (record := result.record()).state not in ("done", "dead"):
+            for _ in range(100):
+                if (record := result.record()).state in ("done", "dead"):
+                    break
                 self.app.drain(raises=False)
                 jobs.clock.advance(61)
             self.app.store.queue().purge()

@@ -132,6 +132,7 @@ def test_a_step_cannot_hide_its_writes_in_a_new_scoped_session(shop: Shop, kind:
         sessions().execute(SHIP)
 
     assert run_step(shop, step) == (("done", ["shipped"]) if kind == "flask" else ("dead", ["new"]))
+    assert kind == "flask" or "has uncommitted writes in" in shop.error
 
 
 def test_a_change_of_the_schema_is_a_write(shop: Shop) -> None:
@@ -142,6 +143,7 @@ def test_a_change_of_the_schema_is_a_write(shop: Shop) -> None:
     outcome = run_step(shop, lambda: db().exec_driver_sql("CREATE TABLE labels (id int)"), lambda: db().scalar(LOCK))
 
     assert outcome == ("dead", ["new"])
+    assert "has uncommitted writes in" in shop.error
 
 
 @pytest.mark.parametrize("kind", ["session", "connection", "scoped"])
@@ -164,6 +166,7 @@ def test_a_parallel_steps_statement_is_refused(shop: Shop, kind: str) -> None:
         session.close()
 
     assert outcome == ("dead", ["new"])
+    assert "has uncommitted writes in" in shop.error
 
 
 @pytest.mark.parametrize("kind", ["session", "connection", "scoped"])
@@ -193,6 +196,7 @@ def test_async_steps_are_checked_too(shop: Shop, kind: str, action: str) -> None
 
     expected = {"reads": ("done", ["new"]), "writes": ("dead", ["new"]), "commits": ("done", ["shipped"])}
     assert shop.run(flow) == expected[action]
+    assert action != "writes" or "has uncommitted writes in" in shop.error
     assert not sessions.registry.registry
 
 
@@ -213,6 +217,7 @@ def test_flushing_the_tasks_changes_is_not_the_steps_write(shop: Shop, kind: str
         db().commit()
 
     assert shop.run(flow) == (("dead", ["new"]) if step_writes else ("done", ["new", "task"]))
+    assert ("uncommitted writes" in shop.error) == step_writes
 
 
 def test_a_flask_step_may_commit_its_tasks_writes_itself(shop: Shop) -> None:
@@ -288,6 +293,7 @@ def test_a_write_through_a_select_is_refused(shop: Shop, is_async: bool) -> None
     if not is_async:
         db = add_middleware(shop, "session")
         assert run_step(shop, lambda: db().scalar(ship), before=lambda: db().scalar(LOCK)) == ("dead", ["new"])
+        assert "has uncommitted writes in" in shop.error
         return
 
     @shop.app.around

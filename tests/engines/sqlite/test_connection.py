@@ -150,8 +150,6 @@ import gevent, gevent.monkey
 if sys.argv[1] == "before opening":
     gevent.monkey.patch_all()
 import rota
-from rota.engines.sqlite import read_lock
-from rota.engines.sqlite.file import DatabaseFile
 store = rota.open("sqlite:///rota.db?busy_timeout=60&durability=normal")
 if sys.argv[1] == "after opening":
     gevent.monkey.patch_all()

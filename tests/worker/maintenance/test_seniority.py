@@ -287,6 +287,27 @@ def test_any_of_many_schedules_is_restored_and_the_report_stays_small(
 
 
 @MEMORY
+def test_a_worker_that_could_not_store_its_schedule_does_not_decide_it(fleet: Fleet) -> None:
+    def app(value: str) -> rota.App:
+        app = rota.App(fleet.store)
+        app.schedule("0 0 29 2 *", app.task(name="export")(lambda value: None).item(value), name="export")
+        return app
+
+    def value() -> str | None:
+        schedule = fleet.store.schedules.get("export")
+        return schedule and schedule.item.payload["value"]
+
+    fleet.workers[fleet.running(app("first"), worker_id="first")] = "first"
+    until(value)
+    (broken := app("broken")).on_enqueue(lambda job: 1 / 0)
+    fleet.workers[fleet.running(broken, worker_id="second")] = "second"
+    until(lambda: len(fleet.store.workers()) == 2)
+    app("gone").drain()
+
+    until(lambda: fleet.tick() or value() == "first")
+
+
+@MEMORY
 def test_checking_many_schedules_takes_few_reads(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> None:
     app, table, calls = rota.App(fleet.store), fleet.store.session.engine.schedules, Counter[str]()
     task = app.task(name="export")(lambda: None)

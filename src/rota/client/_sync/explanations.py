@@ -20,8 +20,8 @@ _SAMPLE_PAGE_SIZE = 100
 
 def explain(block: Block | None, context: BoundQueue, job_id: int | None, group: str | None) -> Explanation:
     """Explain a job, or else a group's next job."""
-    if block and group and block.has_postponed(Subjects(queue_groups=[(context.name, group)])):
-        raise blocks.missed_write("explain", f"group {group!r}")
+    if block and group:
+        blocks.refuse_if_postponed(block, Subjects(queue_groups=[(context.name, group)]), "explain", f"group {group!r}")
     if block and job_id is not None:
         blocks.get_job(block, context, job_id, "explain")
     context, engine = blocks.reader(block, context), context.session.engine

@@ -88,7 +88,7 @@ class _Segment:
         if not connection.in_atomic_block or self._outermost != _outermost_savepoint(connection):
             return False
         hooks = django_internals.commit_hooks(connection)
-        return self._position < len(hooks) and hooks[self._position][1] is self._hook()
+        return self._position < len(hooks) and django_internals.callback_of(hooks[self._position]) is self._hook()
 
     def is_doomed(self, connection: Any) -> bool:
         if not connection.get_rollback():

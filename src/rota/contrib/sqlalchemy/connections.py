@@ -39,6 +39,7 @@ _IN_FAILED_TRANSACTION = "25P02"
 _PQTRANS_INTRANS = 2
 
 _WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
+_WRITING_CTE = re.compile(r"\s*WITH\b.*\(\s*(INSERT|UPDATE|DELETE|MERGE)\b", re.IGNORECASE | re.DOTALL)
 _SCHEMA_CHANGE = re.compile(r"\s*(CREATE|ALTER|DROP|TRUNCATE|GRANT|REVOKE|COMMENT|REFRESH)\b", re.IGNORECASE)
 
 
@@ -106,7 +107,8 @@ def _note_statement(connection: Connection, cursor: Any, sql: str, values: Any, 
     log = _logs[connection]
     statement = context.compiled.statement if context and context.compiled else None
     if isinstance(statement, GenerativeSelect):
-        if sqlalchemy_internals.locks_rows(statement) or context.execution_options.get("stream_results"):
+        is_streamed = context.execution_options.get("stream_results")
+        if is_streamed or sqlalchemy_internals.locks_rows(statement) or _WRITING_CTE.match(sql):
             log.has_only_selected = False
         return
     log.has_only_selected = False
