@@ -61,11 +61,12 @@ def test_reads_leave_the_wal_of_a_crashed_release_alone(open_store: OpenStore, p
     assert [file.read_bytes() for file in files] == before
 
 
-def test_a_peek_at_an_old_file_is_exact_behind_many_due_jobs(
-    open_store: OpenStore, path: Path, clock: ManualClock
+@pytest.mark.parametrize(("chunks", "is_exact"), [(9, True), (10, False)])
+def test_a_peek_at_an_old_file_catches_up_on_a_limited_number_of_due_jobs(
+    open_store: OpenStore, path: Path, clock: ManualClock, chunks: int, is_exact: bool
 ) -> None:
     with open_store(clock=clock) as store:
-        store.queue().enqueue_many([rota.JobSpec("first", delay=1)] * 2 * rules.CHUNK_SIZE)
+        store.queue().enqueue_many([rota.JobSpec("first", delay=1)] * chunks * rules.CHUNK_SIZE)
         urgent = store.queue().enqueue("urgent", delay=2, priority=1)
     with connect(path) as connection:
         connection.execute("UPDATE rota_meta SET migrated_to = 3, schema_version = 1")
@@ -73,7 +74,7 @@ def test_a_peek_at_an_old_file_is_exact_behind_many_due_jobs(
     clock.advance(2)
 
     with open_store(create=False, clock=clock) as store:
-        assert [job.id for job in store.queue().peek(1)] == [urgent]
+        assert ([job.id for job in store.queue().peek(1)] == [urgent]) == is_exact
 
     assert path.read_bytes() == before
 
