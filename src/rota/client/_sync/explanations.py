@@ -11,7 +11,7 @@ from rota.client.ambient import Block
 from rota.client.bound_queue import BoundQueue
 from rota.client.subjects import Subjects
 from rota.errors import EngineUnavailable
-from rota.model import rules
+from rota.model import default_attempts, rules
 from rota.model.rows import JobRow, RowFilter
 from rota.records import Explanation
 
@@ -35,7 +35,8 @@ def explain(block: Block | None, context: BoundQueue, job_id: int | None, group:
     elif state.job and state.job.state == "pending" and (mismatch := mismatches.of(context, state.job)):
         state = repairs.diagnose_mismatch(context, state.job, mismatch, state)
     if state.job is not None and state.job.state == "dead":
-        state = repairs.diagnose_death(context, state.job, state)
+        is_marked = default_attempts.is_marked(state.job.headers, state.job.name, state.job.max_attempts)
+        state = repairs.diagnose_death(context, state.job, state._replace(has_default_attempts=is_marked))
     explanation = conversions.explanation(state, group)
     # A job that is due would otherwise be promised a start when its pause or limit ends.
     is_due = state.job is not None and state.job.state == "pending" and state.job.run_at <= state.now
