@@ -51,5 +51,5 @@ class Notes:
         self._queue.resume(name)
 
     def prune(self) -> None:
-        """Free some of the expired notes. No worker sweeps them, so whoever writes such notes must call this."""
+        """Free some of the expired notes. No worker sweeps them, so their writers must call this."""
         self._queue.prune()

@@ -1,4 +1,4 @@
-"""The mark of a job whose attempt limit nobody chose, because its producer did not have the task.
+"""The mark of a job whose attempt limit is a default, because its producer did not have the task.
 
 Such a job is stored with a default, and a hidden header says so. The worker does have the task, and applies the task's
 limit if that is lower. Otherwise, a payment with `max_attempts=1` would be tried three times.
@@ -19,7 +19,7 @@ In both cases, it then no longer matches.
 
 
 class DefaultAttempts(float):
-    """A `max_attempts` that is stored with the mark. Whoever replaces it in a job spec has chosen a limit."""
+    """A `max_attempts` that is stored with the mark. Replacing it in a job spec sets an explicit limit."""
 
     __slots__ = ()
 

@@ -49,13 +49,13 @@ class Lock(NamedTuple):
 
 
 class Transactions:
-    """Runs the transactions of one migration, which together may take `patience` seconds to get their locks."""
+    """Runs the transactions of one migration, which together may take `timeout` seconds to get their locks."""
 
-    def __init__(self, connection: psycopg.Connection[Any], schema: str, patience: float) -> None:
+    def __init__(self, connection: psycopg.Connection[Any], schema: str, timeout: float) -> None:
         self._connection = connection
         self._schema = schema
-        self._patience = patience
-        self._give_up_at = time.monotonic() + patience
+        self._timeout = timeout
+        self._give_up_at = time.monotonic() + timeout
         self._has_committed = False
 
     def run[T](self, lock: Lock, work: Callable[[int], T]) -> T:
@@ -91,7 +91,7 @@ class Transactions:
         if (remaining := self._give_up_at - time.monotonic()) <= 0:
             outcome = "The schema keeps its version" if self._has_committed else "Nothing was changed"
             raise EngineBusy(
-                f"gave up migrating after {self._patience:g} seconds, because {problem}. {outcome}: end a long "
+                f"gave up migrating after {self._timeout:g} seconds, because {problem}. {outcome}: end a long "
                 "transaction with pg_terminate_backend(), or stop traffic whose transactions take a second or more, "
                 "and migrate again"
             )
