@@ -96,6 +96,12 @@ def check_store_is_unlocked(job: Any, target: Target) -> None:
         raise UsageError(f"the task's writes hold SQLite's lock, which a step or wait needs: {MOVE_WRITES}")
 
 
+def unlock_store(job: Any, target: Target) -> None:
+    """Free the lock of the store's SQLite file for a checkpoint, or refuse if that would end uncommitted writes."""
+    release_store(job, target)
+    check_store_is_unlocked(job, target)
+
+
 def locate(target: Target) -> set[tuple[object, ...]]:
     """Return the addresses of the databases that a session uses, or will use when it is flushed."""
     binds: list[Connection | Engine] = [*open_connections(target)]
