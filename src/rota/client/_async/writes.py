@@ -42,10 +42,6 @@ async def ack_batch(context: BoundQueue, jobs: Sequence[claims.ClaimedJob], has_
     return await leases.settle_many(context, [(job, Settlement(job.claim, "ack")) for job in jobs], tx)
 
 
-async def request_cancel(context: BoundQueue, job_id: int, force: bool, tx: Tx) -> bool:
-    return await cancellation.request_cancel(context, job_id, force=force, tx=tx)
-
-
 async def cancel(context: BoundQueue, job_id: int, tx: Tx) -> bool:
     if tx is not None:
         return await cancellation.cancel_with_descendants(context, job_id, True, tx)

@@ -22,7 +22,7 @@ def explain(block: Block | None, context: BoundQueue, job_id: int | None, group:
     """Explain a job, or else a group's next job."""
     if block and group:
         blocks.refuse_if_postponed(block, Subjects(queue_groups=[(context.name, group)]), "explain", f"group {group!r}")
-    if block and job_id is not None:
+    if block and block.has_any_postponed and job_id is not None:
         blocks.get_job(block, context, job_id, "explain")
     context, engine = blocks.reader(block, context), context.session.engine
     state = runtime.call(engine, context.engine.explain_input, job_id, group)

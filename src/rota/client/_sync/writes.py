@@ -43,10 +43,6 @@ def ack_batch(context: BoundQueue, jobs: Sequence[claims.ClaimedJob], has_lost_a
     return leases.settle_many(context, [(job, Settlement(job.claim, "ack")) for job in jobs], tx)
 
 
-def request_cancel(context: BoundQueue, job_id: int, force: bool, tx: Tx) -> bool:
-    return cancellation.request_cancel(context, job_id, force=force, tx=tx)
-
-
 def cancel(context: BoundQueue, job_id: int, tx: Tx) -> bool:
     if tx is not None:
         return cancellation.cancel_with_descendants(context, job_id, True, tx)
