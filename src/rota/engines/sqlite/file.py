@@ -108,7 +108,7 @@ class DatabaseFile:
         connection = _creation_mutex.get().run(self.busy_timeout, self.open, "rw")
         try:
             version = self._configure(connection)
-            if not migrate and 0 < version < len(migrations.load_migrations()):
+            if not migrate and migrations.is_outdated(version):
                 migrations.attach_missing_tables(connection, version)
             if read_only:
                 connection.execute("PRAGMA query_only = ON")
@@ -157,7 +157,7 @@ class DatabaseFile:
         self, connection: sqlite3.Connection, version: int, now: Callable[[], int], migrate: bool
     ) -> None:
         self.schema_version = version
-        self.is_outdated = 0 < version < len(migrations.load_migrations())
+        self.is_outdated = migrations.is_outdated(version)
         if self.is_outdated and not migrate:
             if version < migrations.READABLE_FROM and not self.migrates_on_open:
                 selector = StoreSelector.for_url(f"sqlite:///{quote(self.path)}", store_id="")
