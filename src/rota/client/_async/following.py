@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import nullcontext
 
-from rota.client._async import cancellation, runtime, workflows
+from rota.client._async import cancellation, inboxes, runtime, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.client.open_store import OpenStore
 from rota.client.trail import Trail
@@ -90,13 +90,17 @@ async def cancel(context: BoundQueue, trail: Trail, job_id: int, force: bool, tx
     return await _write(attempt, context, trail, job_id, tx)
 
 
-async def send(context: BoundQueue, trail: Trail, job_id: int, name: str, value: object, tx: Tx) -> bool:
-    """Send a signal as `Result.send` does."""
+async def send(
+    context: BoundQueue, trail: Trail, job_id: int, name: str, value: object, key: str | None, tx: Tx
+) -> bool:
+    """Send a signal, or with a `key` a message, as `Result.send` does."""
     text = to_text(context.session.checkpoint_codec, value, context.session.max_payload_bytes)
 
     async def attempt(queue: BoundQueue) -> bool | None:
         if not trail.is_trusted and _is_foreign(trail, await workflows.get_recipient(queue, job_id, tx)):
             return None
+        if key is not None:
+            return await inboxes.deliver(queue, job_id, name, key, text, tx)
         return await workflows.deliver(queue, job_id, f"signal:{name}", text, tx)
 
     return await _write(attempt, context, trail, job_id, tx)

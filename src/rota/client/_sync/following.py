@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import nullcontext
 
-from rota.client._sync import cancellation, runtime, workflows
+from rota.client._sync import cancellation, inboxes, runtime, workflows
 from rota.client.bound_queue import BoundQueue
 from rota.client.open_store import OpenStore
 from rota.client.trail import Trail
@@ -91,13 +91,15 @@ def cancel(context: BoundQueue, trail: Trail, job_id: int, force: bool, tx: Tx) 
     return _write(attempt, context, trail, job_id, tx)
 
 
-def send(context: BoundQueue, trail: Trail, job_id: int, name: str, value: object, tx: Tx) -> bool:
-    """Send a signal as `Result.send` does."""
+def send(context: BoundQueue, trail: Trail, job_id: int, name: str, value: object, key: str | None, tx: Tx) -> bool:
+    """Send a signal, or with a `key` a message, as `Result.send` does."""
     text = to_text(context.session.checkpoint_codec, value, context.session.max_payload_bytes)
 
     def attempt(queue: BoundQueue) -> bool | None:
         if not trail.is_trusted and _is_foreign(trail, workflows.get_recipient(queue, job_id, tx)):
             return None
+        if key is not None:
+            return inboxes.deliver(queue, job_id, name, key, text, tx)
         return workflows.deliver(queue, job_id, f"signal:{name}", text, tx)
 
     return _write(attempt, context, trail, job_id, tx)
