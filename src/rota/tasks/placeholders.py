@@ -13,7 +13,20 @@ from rota.model import rules
 from rota.tasks.warn_once import warn_once
 
 _READABLE = frozenset(
-    {"id", "queue", "name", "group", "payload", "arguments", "headers", "attempts", "max_attempts", "lost", "store"}
+    {
+        "id",
+        "queue",
+        "name",
+        "group",
+        "payload",
+        "arguments",
+        "headers",
+        "attempts",
+        "version",
+        "max_attempts",
+        "lost",
+        "store",
+    }
 )
 
 
@@ -28,6 +41,7 @@ class Placeholder:
     arguments: dict[str, Any] = field(default_factory=dict)
     headers: dict[str, str] = field(default_factory=dict)
     attempts: int = 1
+    version: int = sys.maxsize
     max_attempts: int | None = None
     lost: threading.Event = field(default_factory=threading.Event)
     store: Any = None
