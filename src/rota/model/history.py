@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
+from itertools import count, takewhile
 
 from rota.model import checkpoints
 from rota.model.checkpoints import CANCELLED, NO_VALUE, LoopState, Start, owner_of
@@ -13,6 +15,20 @@ _TIMELY_KINDS = ("step", "loop", "sleep", "signal", "gather", "started", "error"
 
 Stored = Mapping[str, CheckpointRow]
 """A job's checkpoints by name."""
+
+
+def in_order(stored: Stored) -> list[CheckpointRow]:
+    """Return the checkpoints, oldest first. One transaction stores a rerun's copies, so their order is stored too."""
+    inherited = json.loads(stored[checkpoints.INHERITED].value) if checkpoints.INHERITED in stored else []
+    positions = {key: index for index, key in enumerate(inherited)}
+    return sorted(stored.values(), key=lambda row: (row.at, positions.get(owner_of(row.name), len(positions))))
+
+
+def dags(stored: Stored) -> dict[str, dict[str, list[str]]]:
+    """Return the dependencies of each node, by DAG. `checkpoints.node_name` names the gather of a node."""
+    return {
+        name.removeprefix("graph:"): json.loads(row.value) for name, row in stored.items() if name.startswith("graph:")
+    }
 
 
 class History:
@@ -28,8 +44,7 @@ class History:
 
     def __init__(self, stored: Stored) -> None:
         self.stored = stored
-        rows = sorted(stored.values(), key=lambda row: row.at)
-        self.events = [row.name for row in rows if row.name.partition(":")[0] in _TIMELY_KINDS]
+        self.events = [row.name for row in in_order(stored) if row.name.partition(":")[0] in _TIMELY_KINDS]
         self.keys = list(dict.fromkeys(map(owner_of, reversed(self.events))))[::-1]
         self._failed = {owner_of(name) for name in self.events if name.startswith("error:")}
 
@@ -61,6 +76,28 @@ class History:
         """Return the other steps of a key's `parallel` call."""
         call = self.call(key)
         return {other for other in self.keys if self.call(other) == call} - {key} if call else set()
+
+    def graph(self, key: str) -> dict[str, list[str]]:
+        """Return the key of each node in a key's DAG, with the keys of its dependencies. Other keys have none."""
+        graphs = (self._node_keys(name, needs) for name, needs in dags(self.stored).items())
+        return next((graph for graph in graphs if key in graph), {})
+
+    def nodes(self, dag: str) -> list[str]:
+        """Return the keys of the nodes that a DAG has started."""
+        graph = self._node_keys(dag, dags(self.stored).get(dag, {}))
+        return [key for key in self.keys if key in graph]
+
+    @staticmethod
+    def _node_keys(dag: str, needs: dict[str, list[str]]) -> dict[str, list[str]]:
+        keys = {node: f"gather:{checkpoints.node_name(dag, node)}" for node in needs}
+        return {keys[node]: [keys[other] for other in others] for node, others in needs.items()}
+
+    def messages(self) -> list[str]:
+        """Return the keys of the messages that the job's inbox has accepted, in order."""
+        inbox = self.stored.get(checkpoints.INBOX)
+        if inbox is None:
+            return []
+        return list(takewhile(self.is_sent, (checkpoints.message_key(inbox.value, number) for number in count())))
 
     def is_sent(self, key: str) -> bool:
         """Return whether a key is that of a signal with a value."""
