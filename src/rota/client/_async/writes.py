@@ -17,13 +17,13 @@ from rota.errors import OutcomeUnknown, advise_unique_key
 from rota.model.rows import NewBatch, NewJob, Settlement
 
 
-async def enqueue(context: BoundQueue, job: NewJob, tx: Tx) -> int:
+async def enqueue_one(context: BoundQueue, jobs: Sequence[NewJob], tx: Tx) -> list[int]:
     try:
-        (result,) = await store_jobs(context, [job], tx)
+        (result,) = await store_jobs(context, jobs, tx)
     except OutcomeUnknown as error:
         advise_unique_key(error)
         raise
-    return result.id
+    return [result.id]
 
 
 async def enqueue_many(context: BoundQueue, jobs: Sequence[NewJob], tx: Tx) -> list[int]:

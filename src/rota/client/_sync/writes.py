@@ -18,13 +18,13 @@ from rota.errors import OutcomeUnknown, advise_unique_key
 from rota.model.rows import NewBatch, NewJob, Settlement
 
 
-def enqueue(context: BoundQueue, job: NewJob, tx: Tx) -> int:
+def enqueue_one(context: BoundQueue, jobs: Sequence[NewJob], tx: Tx) -> list[int]:
     try:
-        (result,) = store_jobs(context, [job], tx)
+        (result,) = store_jobs(context, jobs, tx)
     except OutcomeUnknown as error:
         advise_unique_key(error)
         raise
-    return result.id
+    return [result.id]
 
 
 def enqueue_many(context: BoundQueue, jobs: Sequence[NewJob], tx: Tx) -> list[int]:

@@ -1,0 +1,42 @@
+# Generated from _async/reruns.py by tools/generate.py. Do not edit.
+"""Running a done workflow again from a step."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from rota.admin._sync.actions import Action
+from rota.admin.plans import Outcome, Plan, Refused
+from rota.admin.selection import Scope
+from rota.client._sync import reruns
+from rota.client.bound_queue import BoundQueue
+from rota.client.stores import Store
+from rota.model.checkpoints import describe, label
+
+
+@dataclass(frozen=True)
+class RerunWorkflow(Action):
+    """Run a done workflow again from a step, as a new job. `Store.rerun` describes the fields."""
+
+    queue: str
+    job_id: int
+    from_step: str
+
+    def plan(self, store: Store, confirmed: Scope | None = None) -> Plan:
+        try:
+            _, inheritance = reruns.plan(BoundQueue(store.session, self.queue), self.job_id, self.from_step)
+        except ValueError as error:
+            raise Refused(str(error)) from None
+        notes = [
+            f"The new job keeps {describe(inheritance.kept) or 'nothing'}.",
+            f"It repeats {', '.join(map(label, inheritance.repeated))}. Their earlier effects are not undone.",
+        ]
+        summary = f"run job {self.job_id} again from {describe(inheritance.repeated[:1])}, as a new job"
+        return Plan(summary=summary, notes=notes, doubts=list(inheritance.doubts))
+
+    def apply(self, store: Store, plan: Plan) -> Outcome:
+        try:
+            job_id = store.rerun(self.job_id, from_step=self.from_step, queue=self.queue, force=bool(plan.doubts))
+        except ValueError as error:
+            raise Refused(str(error)) from None
+        return Outcome(f"Enqueued job {job_id}.", job_id, queue=self.queue, ids=[job_id])
