@@ -120,6 +120,10 @@ class History:
             latest = set(self.keys)
         return [key for key in self.keys if key in latest and self.is_open(key)]
 
+    def has_outcome(self, key: str) -> bool:
+        """Return whether a key has a value, or a failure that the workflow has acted on."""
+        return key in self.stored or f"failed:{key}" in self.stored
+
     def has_failed(self, key: str) -> bool:
         """Return whether a step or loop has ever raised a permanent error."""
         return key in self._failed

@@ -33,9 +33,11 @@ class Inheritance(NamedTuple):
 def inherit(job: JobRow, history: History, name: str) -> Inheritance:
     """Keep what a repair from this step would keep, except for the later signals. Else raise `ValueError`."""
     first = repairs.find(job, history, name)[0][0]
-    change = repairs.rewind(job, history, [name, *_later_signals(history, first)])
+    # A node's failure is not stored if the workflow catches it and returns. Its dead child stays with the old job.
+    undecided = [key for key in history.graph(first) if key in history.keys and not history.has_outcome(key)]
+    change = repairs.rewind(job, history, [name, *undecided, *_later_signals(history, first)])
     repeated = set(change.repeated)
-    kept = [key for key in history.keys if key not in repeated]
+    kept = [key for key in history.keys if key not in repeated and history.has_outcome(key)]
     doubts = change.doubts
     # A signal that ends a sleep may never be received, and its place is then that of the sleep.
     placed = {history.stored[key].value for key in kept if key.startswith("sleep:") and key in history.stored}
