@@ -230,3 +230,26 @@ def test_a_block_signals_and_cancels_jobs_in_another_queue(make: Callable[..., P
 
     assert all(order.get_result(job_id).get(0) for job_id in ids[::2])
     assert not any(map(site.store.get_job, ids[1::2]))
+
+
+@pytest.mark.parametrize("acks", [False, True])
+@pytest.mark.parametrize("has_message", [False, True])
+def test_an_inbox_closes_beside_the_jobs_block(site: Project, acks: bool, has_message: bool) -> None:
+    """Contract: F19."""
+    chat = rota.Inbox("chat", str)
+
+    @site.app.around
+    def middleware() -> Iterator[None]:
+        with atomic(site):
+            write(site, "written")
+            yield
+            if acks:
+                rota.current_job().ack(tx=site.connection)
+
+    agent = site.app.task(lambda: None, name="agent", inbox=chat, keep_done=60)
+    with atomic(site):
+        result = agent.enqueue()
+        assert not has_message or result.send(chat, "unread", key="1")
+    site.app.drain(raises=False)
+
+    assert (result.record().state, site.notes()) == (("dead", []) if has_message else ("done", ["written"]))

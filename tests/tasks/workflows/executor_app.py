@@ -61,3 +61,17 @@ def total() -> int:
     job.step("second", fail_once)
     count = job.receive(go, timeout=600)
     return sum(job.gather("squares", [square.item(number) for number in range(count)]))
+
+
+chat = rota.Inbox("chat", str)
+hook_versions: list[int] = []
+
+
+@app.task(processes=True, version=2, inbox=chat)
+def listen() -> str | None:
+    return rota.current_job().receive(chat, timeout=600)
+
+
+@listen.on_success
+def record_version(job: rota.CurrentJob, result: object) -> None:
+    hook_versions.append(job.version)

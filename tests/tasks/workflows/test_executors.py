@@ -52,3 +52,14 @@ def test_a_run_yields_after_half_of_its_timeout(worker: WorkerThread) -> None:
     results = [task.enqueue() for task in tasks]
 
     until(lambda: all(result.record().releases for result in results))
+
+
+@pytest.mark.long
+def test_a_child_process_has_its_jobs_version_and_inbox(worker: WorkerThread) -> None:
+    """Contract: F18, F19."""
+    result = executor_app.listen.enqueue()
+
+    assert result.send(executor_app.chat, "hello", key="1")
+
+    assert result.get(WAIT_TIMEOUT) == "hello"
+    until(lambda: executor_app.hook_versions == [2])

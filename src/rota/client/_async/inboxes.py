@@ -54,13 +54,19 @@ async def deliver(context: BoundQueue, job_id: int, inbox: str, key: str, value:
         if not (can_read := await _check_reader(context, job_id, inbox, opened, tx)):
             return can_read
         _check_room(job_id, number, size, value)
-        if opened is None:  # This holds back code without the inbox, and keeps the job from being replaced.
-            await workflows.signal(context, job_id, INBOX, inbox, tx)
-        if started is None:  # Otherwise, cancelling would delete the job instead of letting it clean up.
-            await workflows.signal(context, job_id, STARTED, checkpoints.ADDRESSED, tx)
+        await _mark_job(context, job_id, inbox, opened, started, tx)
         if await workflows.signal(context, job_id, message_key(inbox, number), prefix + value, tx):
             return True
         refused = number
+
+
+async def _mark_job(
+    context: BoundQueue, job_id: int, inbox: str, opened: str | None, started: str | None, tx: Tx
+) -> None:
+    if opened is None:  # From here on, a plain signal with its name is refused, and senders need not read the job.
+        await workflows.signal(context, job_id, INBOX, inbox, tx)
+    if started is None:  # Otherwise, cancelling would delete the job instead of letting it clean up.
+        await workflows.signal(context, job_id, STARTED, checkpoints.ADDRESSED, tx)
 
 
 def _check_room(job_id: int, count: int, size: int, value: str) -> None:

@@ -55,13 +55,17 @@ def deliver(context: BoundQueue, job_id: int, inbox: str, key: str, value: str, 
         if not (can_read := _check_reader(context, job_id, inbox, opened, tx)):
             return can_read
         _check_room(job_id, number, size, value)
-        if opened is None:  # This holds back code without the inbox, and keeps the job from being replaced.
-            workflows.signal(context, job_id, INBOX, inbox, tx)
-        if started is None:  # Otherwise, cancelling would delete the job instead of letting it clean up.
-            workflows.signal(context, job_id, STARTED, checkpoints.ADDRESSED, tx)
+        _mark_job(context, job_id, inbox, opened, started, tx)
         if workflows.signal(context, job_id, message_key(inbox, number), prefix + value, tx):
             return True
         refused = number
+
+
+def _mark_job(context: BoundQueue, job_id: int, inbox: str, opened: str | None, started: str | None, tx: Tx) -> None:
+    if opened is None:  # From here on, a plain signal with its name is refused, and senders need not read the job.
+        workflows.signal(context, job_id, INBOX, inbox, tx)
+    if started is None:  # Otherwise, cancelling would delete the job instead of letting it clean up.
+        workflows.signal(context, job_id, STARTED, checkpoints.ADDRESSED, tx)
 
 
 def _check_room(job_id: int, count: int, size: int, value: str) -> None:
