@@ -22,7 +22,6 @@ from unittest.mock import patch
 
 import rota
 from rota.engines.sqlite.queue import SqliteQueue
-from rota.model.rows import Charge
 from rota.utils.event_loops import is_on_event_loop
 from worker.differential import factors, faults
 
@@ -242,7 +241,7 @@ class ThreadWarnings(logging.Handler):
 
 def spend(queue: SqliteQueue, limit: str, amount: int, *args: Any, original: Any = SqliteQueue.spend) -> Any:
     """Make a call on `SLOW_LIMIT` wait for its amount. A real debt would hold up all the other programs too."""
-    return Charge(amount * 1000, is_charged=True) if limit == SLOW_LIMIT else original(queue, limit, amount, *args)
+    return amount * 1000 if limit == SLOW_LIMIT else original(queue, limit, amount, *args)
 
 
 def instrument(app: rota.App, *queues: str) -> None:

@@ -103,8 +103,6 @@ async def repair(queue: BoundQueue, job: JobRow, change: Repair, *, dry_run: boo
     if dry_run:
         return conversions.redrive_result(await redrives.preview(queue, [job.id]))
     scope = queue.session.autocommit()
-    if job.state == "dead":
-        await redrives.reset_step_attempts(queue, [job.id])
     row = await runtime.call(scope.runner, queue.engine.repair, job, change.values)
     if row is None:
         return conversions.redrive_result([])

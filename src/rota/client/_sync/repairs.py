@@ -104,8 +104,6 @@ def repair(queue: BoundQueue, job: JobRow, change: Repair, *, dry_run: bool = Fa
     if dry_run:
         return conversions.redrive_result(redrives.preview(queue, [job.id]))
     scope = queue.session.autocommit()
-    if job.state == "dead":
-        redrives.reset_step_attempts(queue, [job.id])
     row = runtime.call(scope.runner, queue.engine.repair, job, change.values)
     if row is None:
         return conversions.redrive_result([])

@@ -99,7 +99,7 @@ def _store_cancel_request(queue: QueueState, job: Job, action: rules.CancelActio
     if CANCEL not in queue.checkpoints.get(job.id, ()):
         queue.put_checkpoint(CheckpointRow(job.id, CANCEL, at, NO_VALUE))
     if action == "redrive":
-        admin.redrive_job(queue, job, job.id, at)
+        admin.redrive_job(queue, job, job.id, at, keeps_counts=True)
         return
     if action == "notify":
         queue.put_checkpoint(CheckpointRow(job.id, rules.WAITING_CHECKPOINT, at, CANCEL))

@@ -71,7 +71,7 @@ def _store_cancel_request(db: Database, queue: StoredQueue, job_id: int, action:
     if checkpoints.get(db, job_id, CANCEL) is None:
         checkpoints.put(db, queue, CheckpointRow(job_id, CANCEL, db.now, NO_VALUE))
     if action == "redrive":
-        admin.redrive(db, queue, [job_id], "original")
+        admin.redrive(db, queue, [job_id], "original", keeps_counts=True)
     elif action == "notify":
         checkpoints.put(db, queue, CheckpointRow(job_id, rules.WAITING_CHECKPOINT, db.now, CANCEL))
         db.execute(

@@ -51,7 +51,7 @@ local function apply(queue, job, action)
         lifecycle.delete(queue, job)
     elseif action == 'redrive' then
         checkpoints.put_cancel_request(queue, job)
-        lifecycle.redrive(queue, job, false, now)
+        lifecycle.redrive(queue, job, false, now, true)
     elseif action == 'dead_letter' then
         checkpoints.put_cancel_request(queue, job)
         queues.wake_idle_workers(queue)

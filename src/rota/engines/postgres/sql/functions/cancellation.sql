@@ -37,7 +37,7 @@ BEGIN
         RETURN false;
     END IF;
     INSERT INTO checkpoints VALUES (p_id, p_now, p_queue, {CANCEL}, '');
-    PERFORM redrive(p_now, p_queue, ARRAY[p_id], false, '{}', p_in_transaction);
+    PERFORM _requeue_dead(p_now, p_queue, ARRAY[p_id], false, '{}', p_in_transaction);
     RETURN true;
 END $$;
 
