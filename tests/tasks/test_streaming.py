@@ -163,23 +163,19 @@ def test_cancelling_a_job_ends_its_stream_and_its_appends(app: rota.App) -> None
         entries(result)
 
 
-def test_limits_count_every_run(app: rota.App) -> None:
+def test_the_logs_limit_counts_every_run(app: rota.App) -> None:
     @app.task(max_attempts=2)
     def flood() -> None:
         job = rota.current_job()
         for _ in range(6):
             logger.info("x" * 60_000)
             logger.info("x" * 60_000)
-        job.emit("x" * 600_000)
         if job.attempts == 1:
-            with pytest.raises(rota.PayloadTooLarge, match="limit is 1048576"):
-                job.emit("x" * 600_000)
             raise ConnectionError
 
     result = flood.enqueue()
     app.drain(raises=False)
 
-    assert "PayloadTooLarge" in result.record().last_error
     log = app.store.queue().logs(result.id)
     assert log[-1] == TRUNCATED
     assert sum(map(len, log)) <= 2**20

@@ -63,6 +63,21 @@ def test_no_step_starts(worker: Worker, kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", STEP_KINDS)
+def test_no_second_step_starts(worker: Worker, kind: str) -> None:
+    """The first step has made the run's writes, so no write stands between the loss and the second one's call."""
+    charges = []
+
+    def flow() -> None:
+        current_job().step("reserve", lambda: None)
+        worker.stall_once()
+        STEP_KINDS[kind]("charge", lambda: charges.append(current_job().is_lost))
+
+    worker.run(flow)
+
+    assert charges == [False]
+
+
+@pytest.mark.parametrize("kind", STEP_KINDS)
 def test_giving_up_is_not_a_failure_of_the_step(worker: Worker, kind: str) -> None:
     errors: list[str] = []
 

@@ -41,6 +41,12 @@ def is_due_before(run: Run, key: str) -> bool:
     return is_needed and bool(_missing_marks(run, key))
 
 
+def mark_if_cleanup(run: Run, key: str) -> None:
+    """Mark a step or loop that has returned, if it may be a cleanup. The mark before its call may have been skipped."""
+    if run.start.may_be_cleanup:
+        mark(run, key)
+
+
 def mark_if_possible(run: Run, key: str) -> None:
     """Like `mark`, unless the task keeps the store from writing."""
     _offer_if_possible(run, _missing_marks(run, key))
