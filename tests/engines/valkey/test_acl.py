@@ -84,6 +84,9 @@ def test_the_documented_user_is_denied_nothing(valkey_server: Server, valkey_url
         assert queue.ack_batch(queue.claim_batch("worker", 5), "worker") == 2
         store.notify("news", "sent")
         assert next(listener) == "sent"
+        store.set_limit("tokens", rate="1/s")
+        assert queue.context.engine.spend("tokens", 5, False, True) == 0
+        assert store.delete_limit("tokens")
         assert valkey_server.execute("ACL", "LOG") == []
         assert store.diagnostics()["server_version"]
 
