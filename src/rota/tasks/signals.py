@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeForm, TypeVar
 from weakref import WeakSet
 
 from rota.utils import validation
@@ -30,7 +30,7 @@ class Signal(Generic[T]):
         ```
     """
 
-    def __init__(self, name: str, type: type[T]) -> None:
+    def __init__(self, name: str, type: TypeForm[T]) -> None:
         self.name = validation.name(name, "name")
         self.type = type
         _signals.add(self)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -253,3 +254,22 @@ def test_an_inbox_closes_beside_the_jobs_block(site: Project, acks: bool, has_me
     site.app.drain(raises=False)
 
     assert (result.record().state, site.notes()) == (("dead", []) if has_message else ("done", ["written"]))
+
+
+def test_a_message_for_a_separate_store_waits_for_the_commit(make: Callable[..., Project], tmp_path: Path) -> None:
+    """Contract: F19."""
+    site, chat = make(url=f"sqlite:///{tmp_path}/jobs.db"), rota.Inbox("chat", str)
+
+    @site.app.task(inbox=chat)
+    def agent() -> list[str]:
+        return list(iter(lambda: rota.current_job().receive(chat, timeout=0), None))
+
+    with atomic(site):
+        result = agent.enqueue()
+        result.send(chat, "kept", key="1")
+        with atomic(site):
+            result.send(chat, "rolled back", key="2")
+            transaction.set_rollback(True, using=site.alias)
+    site.drain()
+
+    assert result.get(0) == ["kept"]
