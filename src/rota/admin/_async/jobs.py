@@ -232,7 +232,9 @@ class RunNow(JobAction):
                 reasons[job.id] = self.requirement
             elif job.run_at <= now:
                 reasons[job.id] = "already ready" if job.attempts else self.requirement
-            elif (wait := await workflows.current_wait(queue, job)) and not wait.value.startswith("redriven:"):
+            elif (wait := await workflows.current_wait(queue, job)) and not wait.value.startswith(
+                ("redriven:", "quota:")
+            ):
                 # The job would replay its steps, find that its wait is not over, and go back to sleep.
                 reasons[job.id] = _WAITS.get(wait.value.partition(":")[0], "waiting for child jobs")
         return reasons

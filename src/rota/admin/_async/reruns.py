@@ -10,7 +10,7 @@ from rota.admin.selection import Scope
 from rota.client._async import reruns
 from rota.client.bound_queue import BoundQueue
 from rota.client.stores import AsyncStore
-from rota.model.checkpoints import describe, label
+from rota.model.checkpoints import describe
 
 
 @dataclass(frozen=True)
@@ -28,14 +28,17 @@ class RerunWorkflow(Action):
             raise Refused(str(error)) from None
         notes = [
             f"The new job keeps {describe(inheritance.kept) or 'nothing'}.",
-            f"It repeats {', '.join(map(label, inheritance.repeated))}. Their earlier effects are not undone.",
+            f"It repeats {describe(inheritance.repeated)}. Their earlier effects are not undone.",
         ]
         summary = f"run job {self.job_id} again from {describe(inheritance.repeated[:1])}, as a new job"
         return Plan(summary=summary, notes=notes, doubts=list(inheritance.doubts))
 
     async def apply(self, store: AsyncStore, plan: Plan) -> Outcome:
+        # `force` answers every doubt, including any that the operator has not seen.
+        if plan.doubts and not set((latest := await self.plan(store)).doubts) <= set(plan.doubts):
+            raise latest.refusal()
         try:
             job_id = await store.rerun(self.job_id, from_step=self.from_step, queue=self.queue, force=bool(plan.doubts))
         except ValueError as error:
             raise Refused(str(error)) from None
-        return Outcome(f"Enqueued job {job_id}.", job_id, queue=self.queue, ids=[job_id])
+        return Outcome(f"Enqueued job {job_id}, a rerun of job {self.job_id}.", job_id, queue=self.queue, ids=[job_id])

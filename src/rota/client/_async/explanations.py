@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from rota.client import conversions
-from rota.client._async import blocks, fleet, mismatches, repairs, runtime, workflows
+from rota.client import conversions, timelines
+from rota.client._async import blocks, fleet, mismatches, progress, repairs, runtime, workflows
 from rota.client.ambient import Block
 from rota.client.bound_queue import BoundQueue
 from rota.client.subjects import Subjects
 from rota.errors import EngineUnavailable
-from rota.model import default_attempts, rules
-from rota.model.rows import JobRow, RowFilter
-from rota.records import Explanation
+from rota.model import checkpoints, default_attempts, history, messages, rules
+from rota.model.explain import MAX_NAMED_NODES
+from rota.model.history import Stored
+from rota.model.rows import ExplainInput, JobRow, RowFilter
+from rota.records import Explanation, Step
 
 _SAMPLE_PAGE_SIZE = 100
 
@@ -36,13 +38,51 @@ async def explain(block: Block | None, context: BoundQueue, job_id: int | None, 
     if state.job is not None and state.job.state == "dead":
         is_marked = default_attempts.is_marked(state.job.headers, state.job.name, state.job.max_attempts)
         state = await repairs.diagnose_death(context, state.job, state._replace(has_default_attempts=is_marked))
+    state, counted_steps = await _add_progress(context, state)
     explanation = conversions.explanation(state, group)
     # A job that is due would otherwise be promised a start when its pause or limit ends.
     is_due = state.job is not None and state.job.state == "pending" and state.job.run_at <= state.now
     if explanation.claimable or (is_due and group is None and explanation.until is not None):
         with suppress(EngineUnavailable):  # In a cluster, the workers' reports may be on another node.
             state = state._replace(conflict=await fleet.find_conflict(context.session, context.name))
-    return conversions.explanation(state, group)
+    return conversions.explanation(state, group, counted_steps)
+
+
+async def _add_progress(context: BoundQueue, state: ExplainInput) -> tuple[ExplainInput, tuple[Step, ...]]:
+    """Add a workflow's version, inbox and nodes, and return its unfinished steps that count their attempts."""
+    if (job := state.job) is None:
+        return state, ()
+    wait = state.wait.value if state.wait else ""
+    names = [checkpoints.STARTED, checkpoints.VERSION, checkpoints.INBOX]
+    read = context.engine.checkpoint_values
+    started, version, opened = await runtime.call(context.session.engine, read, job.id, names)
+    state = state._replace(version=int(version) if version else None, inbox=timelines.inbox_of(job, opened))
+    # Checkpoints can be large, and a list explains many jobs, so read them all only if there is more to tell.
+    has_more = state.inbox or wait.startswith(("dag:", "quota:"))
+    if not (has_more or (started is not None and await workflows.load(context, job.id, "attempts:"))):
+        return state, ()
+    stored = await workflows.load(context, job.id)
+    if state.inbox:
+        state = state._replace(unread_messages=len(messages.unread(job, stored, state.inbox)))
+    if wait.startswith("dag:"):
+        state = state._replace(wait_nodes=await _unfinished_nodes(context, stored))
+    past = history.History(stored)
+    if state.wait and wait.startswith("quota:"):  # No checkpoint ends this wait, but any later progress shows its end.
+        since = state.wait.at
+        if any(stored[name].at > since and not past.is_sent(name) for name in past.events):
+            state = state._replace(wait=None)
+    counted = timelines.add_attempts([], stored, is_dead=job.state == "dead")
+    return state, tuple(step for step in counted if past.is_open(f"{step.kind}:{step.name}"))
+
+
+async def _unfinished_nodes(context: BoundQueue, stored: Stored) -> list[str]:
+    """Return the nodes that an explanation names, and one more if there are others."""
+    found: list[str] = []
+    for name in (checkpoints.node_name(dag, node) for dag, graph in history.dags(stored).items() for node in graph):
+        if f"gather:{name}" not in stored and len(found) <= MAX_NAMED_NODES:
+            children = await progress.children_of(context.session, stored, name)
+            found += [name for child in children if child.finished_at is None]
+    return found
 
 
 async def _earliest_job(context: BoundQueue, group: str, now: int) -> JobRow | None:

@@ -18,6 +18,11 @@ MAX_MESSAGES = 1_000  # Each replays all of the earlier ones, and needs some of 
 _FIRST_READ, _LARGEST_READ = 32, 500  # Messages. Most inboxes take one read, and a full one takes four.
 
 
+def key_digest(key: str) -> str:
+    """Return what a message stores in place of its sender's key."""
+    return blake2b(key.encode(), digest_size=16).hexdigest()
+
+
 def send(context: BoundQueue, job_id: int, inbox: str, key: str, value: str, tx: Tx) -> bool:
     """Add a message to the inbox of a job in this queue, and return whether the job has it."""
     return bool(deliver(context, job_id, inbox, key, value, tx))
@@ -32,7 +37,7 @@ def deliver(context: BoundQueue, job_id: int, inbox: str, key: str, value: str, 
     key, the second finds the first.
     """
     scope = context.session.write_target(tx, runtime.IS_ASYNC)
-    read, digest = scope.bind(context.engine).checkpoint_values, blake2b(key.encode(), digest_size=16).hexdigest()
+    read, digest = scope.bind(context.engine).checkpoint_values, key_digest(key)
     prefix = checkpoints.add_digest(digest, "")
     number, size, refused = 0, 0, None
     while True:

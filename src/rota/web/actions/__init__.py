@@ -18,10 +18,12 @@ ACTIONS: dict[str, Callable[[Context, Form], ActionForm]] = {
     "redrive": jobs.redrive,
     "update": jobs.update,
     "repair": workflows.repair,
+    "rerun": workflows.rerun,
     "purge": jobs.purge,
     "pause": queues.pause,
     "resume": queues.resume,
     "configure": queues.configure,
     "schedule": schedules.change,
+    "backfill": schedules.backfill,
     "batch": jobs.cancel_batch,
 }

@@ -51,6 +51,6 @@ async def schedule_detail(context: Context) -> Page:
         "runs": [(run, f"{datetime.fromtimestamp(run, zone):%a %H:%M %Z}" if is_local else None) for run in runs],
         "last_run": (await last_runs(context.store, [schedule])).get(name),
         "arguments": None if context.dashboard.redactors(schedule.item.name) else format_json(schedule.item.payload),
-        "allowed": await context.allowed("schedule"),
+        "allowed": await context.allowed("schedule", "backfill"),
     }
     return Page("schedule.html", name, values)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import cast, get_args
 
 from rota.admin.status import Status, job_status
-from rota.client._async import workflows
+from rota.client._async import workflow_lists
 from rota.client.options import cursor
 from rota.model.rows import WorkflowState
 from rota.records import JobRecord
@@ -18,7 +18,8 @@ async def workflow_list(context: Context) -> Page:
     """List the workflows that have not succeeded, newest first."""
     states = get_args(WorkflowState)
     state = cast("WorkflowState | None", context.choice("state", states))
-    page = await workflows.page(context.store.session, state, _PAGE_SIZE, cursor(context.integer("after")))
+    where = workflow_lists.WorkflowFilter.in_state(state)
+    page = await workflow_lists.page(context.store.session, where, _PAGE_SIZE, cursor(context.integer("after")))
     values = {
         "state": state,
         "states": states,
