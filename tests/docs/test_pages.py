@@ -178,4 +178,5 @@ def test_contract_has_every_clause_that_the_conformance_suite_tests() -> None:
     others |= {"W7"}  # See tests/web.
     others |= {"X9"}  # Only on PostgreSQL.
     others |= {"F3", "F4", "F8", "F9", "F10", "F14", "F16"}  # Workflow logic above the engines.
+    others |= {f"F{number}" for number in range(18, 23)} | {"S7"}  # See tests/tasks.
     assert sorted(re.findall(r"^- \*\*([A-Z]\d+)\b", text, re.MULTILINE)) == sorted(tested | others)
