@@ -31,7 +31,8 @@ WITHOUT_TARGET = {
     "App": "adrain aenqueue_many around arun astart_batch bind close discover drain drain_one enqueue_many finish "
     "handler include microbatch on_dead on_enqueue on_retry on_success outbox queue resource run schedule start_batch "
     "stop task testing",
-    "Store": "close log_action notify",
+    "Store": "close log_action notify rerun",
+    "Schedules": "backfill",
     "Queue": "claim_batch claim_one enqueue enqueue_many start_batch",
     "Transaction": "enqueue notify rollback savepoint",
     "StoredTransport": "claim claim_batch close publish publish_many",
@@ -39,6 +40,7 @@ WITHOUT_TARGET = {
 # For each remaining method: valid values for its selectors, and the names of its other parameters.
 CHANGES: dict[str, tuple[dict[str, Any], str]] = {
     "Store.configure": ({"queue": "mail", "group": "ada"}, "queue_options"),
+    "Store.delete_limit": ({"name": "api"}, ""),
     "Store.erase_group": ({"group": "ada"}, ""),
     "Store.pause": ({"group": "ada"}, "reason until wait"),
     "Store.resume": ({"group": "ada"}, ""),
@@ -56,7 +58,7 @@ CHANGES: dict[str, tuple[dict[str, Any], str]] = {
     "Queue.request_cancel": ({"id": 1}, "force tx"),
     "Queue.resume": ({"group": "ada"}, ""),
     "Queue.run_now": ({"id": 1}, ""),
-    "Queue.signal": ({"id": 1, "name": "paid"}, "value tx"),
+    "Queue.signal": ({"id": 1, "name": "paid"}, "value key tx"),
     "Queue.sweep_expired": ({}, ""),
     "Queue.update": (
         {"ids": [1], "where": rota.JobFilter()},
@@ -65,8 +67,8 @@ CHANGES: dict[str, tuple[dict[str, Any], str]] = {
     "Batch.cancel": ({}, ""),
     "Result.cancel": ({}, "force tx"),
     "Result.acancel": ({}, "force tx"),
-    "Result.send": ({}, "signal value tx"),
-    "Result.asend": ({}, "signal value tx"),
+    "Result.send": ({}, "signal value key tx"),
+    "Result.asend": ({}, "signal value key tx"),
     "Schedules.delete": ({"name": "daily"}, "tx"),
     "Schedules.pause": ({"name": "daily"}, "reason tx"),
     "Schedules.put": ({"name": "daily"}, "when item tz missed within overlap jitter declared tx"),
