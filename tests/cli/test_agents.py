@@ -1,5 +1,6 @@
 """Inboxes, versions, step options, DAGs, reruns and backfills in the CLI. Contract: F14."""
 
+from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -8,7 +9,7 @@ import pytest
 
 import rota
 from support.agents import CHAT, converse, finish_article, start_chat, start_dag, start_flaky, start_spender
-from support.cli import Cli
+from support.cli import Cli, Result, Shell
 from support.workflows import start_reminder, start_review
 
 
@@ -144,7 +145,7 @@ def test_workflows_are_filtered_and_paged(cli: Cli, store: rota.Store) -> None:
     assert listed(cli, "--signal", "chat", "--limit", "1") == [new.id]
     assert listed(cli, "--signal", "chat", "--after", str(new.id)) == [old.id]
     assert f"--after {new.id}" in cli.ok("workflows", "--signal", "chat", "--limit", "1").err
-    assert listed(cli, "--arg", "video=7", "--name", "chat") == []
+    assert listed(cli, "--name", "publish") == [review]
     assert listed(cli, "q1", "q3", "--name", "chat", "--state", "waiting") == [answered.id, old.id]
     assert listed(cli, "--state", "retrying") == [flaky]
     assert listed(cli, "--uses", "version") == [answered.id, new.id]
@@ -200,3 +201,23 @@ def test_a_limit_is_deleted_unless_a_queue_lists_it(cli: Cli, store: rota.Store)
 
     assert [limit.name for limit in store.limits()] == ["listed"]
     assert store.audit_log()[0].outcome == "Deleted limit 'tokens:acme'."
+
+
+def test_a_rerun_shows_the_nodes_that_it_has_copied(cli: Cli, store: rota.Store) -> None:
+    result = start_dag(store, {"a": [], "b": ["a"]}, keep_done=60)
+    new = str(cli.ok("rerun", str(result.id), "--from-step", "etl/b", "--yes", "--json").json)
+
+    assert 'etl/a done "a" etl/b not started a' in " ".join(cli.ok("show", new).out.split())
+
+
+def test_a_message_is_checked_against_the_app(run_here: Callable[..., Result], shell: Shell) -> None:
+    (shell.directory / "chats.py").write_text(
+        "import rota\napp, chat = rota.App(), rota.Inbox('typed', int)\n"
+        "talk = app.task(lambda: None, name='talk', inbox=chat)\n"
+    )
+    with shell.open() as store:
+        job = rota.App(store).task(lambda: None, name="talk", inbox=rota.Inbox("typed", int)).enqueue().id
+    command = ["--app", "chats", "signal", str(job), "typed"]
+
+    assert "has the type int" in run_here(*command, '"text"').err
+    assert run_here(*command, "5").code == 0

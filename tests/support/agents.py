@@ -34,7 +34,7 @@ def converse() -> list[str]:
     return read
 
 
-def start_dag(store: rota.Store, after: Mapping[str, list[str]] = PIPELINE) -> rota.Result[None]:
+def start_dag(store: rota.Store, after: Mapping[str, list[str]] = PIPELINE, **options: Any) -> rota.Result[None]:
     """Run a DAG as far as it goes. The node "fails" dies, and "slow" is delayed."""
     app = rota.App(store)
 
@@ -42,7 +42,7 @@ def start_dag(store: rota.Store, after: Mapping[str, list[str]] = PIPELINE) -> r
     def node(name: str) -> str | None:
         return refuse() if name == "fails" else name
 
-    @app.task(name="pipeline")
+    @app.task(name="pipeline", **options)
     def pipeline() -> None:
         items = {name: node.using(delay=3600 if name == "slow" else 0).item(name) for name in after}
         rota.current_job().dag("etl", items, after=after)
