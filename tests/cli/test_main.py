@@ -96,6 +96,19 @@ def test_heavy_dependencies_are_imported_on_use(shell: Shell) -> None:
     assert {"rich", "pydantic", "asyncio", "watchfiles", "rota.worker"}.isdisjoint(modules)
 
 
+def test_jobs_run_without_the_frameworks_packages(shell: Shell) -> None:
+    probe = """
+import sys, rota
+app = rota.App("memory://")
+task = app.task(lambda: rota.current_job().step("one", int), name="task")
+task.enqueue(), app.drain(), task.enqueue(), app.run(burst=True)
+print(*sys.modules)"""
+    modules = shell.line(shlex.join([sys.executable, "-c", probe])).out.splitlines()[-1].split()
+
+    assert "rota.worker" in modules
+    assert {"asgiref", "django", "flask", "sqlalchemy"}.isdisjoint(modules)
+
+
 @pytest.mark.long
 def test_closed_pipe_exits_silently(shell: Shell) -> None:
     shell.enqueue(*(f"{'x' * 200}{n}" for n in range(1_000)))
