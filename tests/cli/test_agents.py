@@ -79,7 +79,7 @@ def test_a_message_that_does_not_fit_is_replaced_and_keeps_its_key(cli: Cli, sto
     [
         ({"inbox": CHAT}, ["a job with version 2", "finish the deployment"]),
         ({"version": 2}, ["messages in its inbox", "does not declare"]),
-        ({"inbox": CHAT, "version": 3, "min_version": 3}, ["restore the code of version 2", "2 unread messages"]),
+        ({"inbox": CHAT, "version": 3, "min_version": 3}, ["still has that version's branches", "unread message"]),
         ({"inbox": CHAT, "version": 2}, ["it keeps 1 unread message", "rota redrive"]),
     ],
 )

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from itertools import count, takewhile
 
 from rota.model import checkpoints
-from rota.model.checkpoints import CANCELLED, NO_VALUE, LoopState, Start, owner_of
+from rota.model.checkpoints import ENDINGS, LoopState, Start, owner_of
 from rota.model.rows import CheckpointRow
 
 # The other checkpoints of a step, such as `failed:`, may be stored after later steps have finished.
@@ -93,7 +93,7 @@ class History:
         return {keys[node]: [keys[other] for other in others] for node, others in needs.items()}
 
     def messages(self) -> list[str]:
-        """Return the keys of the messages that the job's inbox has accepted, in order."""
+        """Return the keys of the messages that the job's inbox has accepted, in order. The first stores its name."""
         inbox = self.stored.get(checkpoints.INBOX)
         if inbox is None:
             return []
@@ -102,7 +102,7 @@ class History:
     def is_sent(self, key: str) -> bool:
         """Return whether a key is that of a signal with a value."""
         row = self.stored.get(key)
-        return key.startswith("signal:") and row is not None and row.value not in (NO_VALUE, CANCELLED)
+        return key.startswith("signal:") and row is not None and row.value not in ENDINGS
 
     def has_place(self, key: str) -> bool:
         """Return whether the order shows when the workflow reached a key. A signal can be sent at any time."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import count, takewhile
-
 from rota.model import checkpoints, rules
 from rota.model.history import History, Stored
 from rota.model.rows import JobRow
@@ -15,10 +13,10 @@ def is_message(signal: str | None, inbox: str | None) -> bool:
     return name == inbox and number.isdecimal()
 
 
-def unread(job: JobRow, stored: Stored, inbox: str) -> list[str]:
+def unread(job: JobRow, stored: Stored) -> list[str]:
     """Return the keys of the messages that a job has accepted but not received, in order."""
     history = History(stored)
-    keys = list(takewhile(history.is_sent, (checkpoints.message_key(inbox, number) for number in count())))
+    keys = history.messages()
     # A message gets a deadline when `receive` reaches it. That mark can be missing, but messages are read in order.
     reached = max((number + 1 for number, key in enumerate(keys) if f"deadline:{key}" in stored), default=0)
     if reached and _has_only_woken(job, history, keys[reached - 1]):
@@ -26,19 +24,11 @@ def unread(job: JobRow, stored: Stored, inbox: str) -> list[str]:
     return [] if job.state == "done" and checkpoints.CANCEL not in stored else keys[reached:]
 
 
-def died_below_min_version(job: JobRow) -> bool:
-    """Return whether a dead job was refused before it ran. Only its error tells, so use this only for advice."""
-    return job.reason == "failed" and "but min_version is" in (job.last_error or "")
-
-
 def _has_only_woken(job: JobRow, history: History, key: str) -> bool:
     """Return whether a message has ended the job's wait, and nothing shows that the job has gone on from there."""
     wait = history.stored.get(rules.WAITING_CHECKPOINT)
-    if job.state == "dead":
-        has_run = job.reason != rules.EXPIRED and not died_below_min_version(job)
-    else:
-        has_run = job.state != "pending" or job.attempts > 0
-    if wait is None or wait.value != key or has_run:
+    is_unclaimed = job.reason == rules.EXPIRED if job.state == "dead" else job.state == "pending" and not job.attempts
+    if wait is None or wait.value != key or not is_unclaimed:
         return False
     later = history.events[history.events.index(key) + 1 :]
     return all(history.is_sent(name) or name == f"deadline:{key}" for name in later)

@@ -21,6 +21,8 @@ from rota.utils.commands import Command
 from rota.utils.formatting import pluralize
 
 _MAX_CHECKED_JOBS = 500  # Each unique key costs a query.
+_ENDED_BY_A_RUN = "redriven:", "quota:"
+"""The waits whose end only a run of the job can notice."""
 _WAITS = {
     "sleep": "sleeping in a workflow, which only ending the wait changes",
     "signal": "waiting for a signal, which only sending it or ending the wait changes",
@@ -232,9 +234,7 @@ class RunNow(JobAction):
                 reasons[job.id] = self.requirement
             elif job.run_at <= now:
                 reasons[job.id] = "already ready" if job.attempts else self.requirement
-            elif (wait := await workflows.current_wait(queue, job)) and not wait.value.startswith(
-                ("redriven:", "quota:")
-            ):
+            elif (wait := await workflows.current_wait(queue, job)) and not wait.value.startswith(_ENDED_BY_A_RUN):
                 # The job would replay its steps, find that its wait is not over, and go back to sleep.
                 reasons[job.id] = _WAITS.get(wait.value.partition(":")[0], "waiting for child jobs")
         return reasons

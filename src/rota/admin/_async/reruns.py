@@ -10,7 +10,7 @@ from rota.admin.selection import Scope
 from rota.client._async import reruns
 from rota.client.bound_queue import BoundQueue
 from rota.client.stores import AsyncStore
-from rota.model.checkpoints import describe
+from rota.model.checkpoints import describe, label
 
 
 @dataclass(frozen=True)
@@ -28,7 +28,7 @@ class RerunWorkflow(Action):
             raise Refused(str(error)) from None
         notes = [
             f"The new job keeps {describe(inheritance.kept) or 'nothing'}.",
-            f"It repeats {describe(inheritance.repeated)}. Their earlier effects are not undone.",
+            f"It repeats {', '.join(map(label, inheritance.repeated))}. Their earlier effects are not undone.",
         ]
         summary = f"run job {self.job_id} again from {describe(inheritance.repeated[:1])}, as a new job"
         return Plan(summary=summary, notes=notes, doubts=list(inheritance.doubts))

@@ -63,7 +63,7 @@ async def _add_progress(context: BoundQueue, state: ExplainInput) -> tuple[Expla
         return state, ()
     stored = await workflows.load(context, job.id)
     if state.inbox:
-        state = state._replace(unread_messages=len(messages.unread(job, stored, state.inbox)))
+        state = state._replace(unread_messages=len(messages.unread(job, stored)))
     if wait.startswith("dag:"):
         state = state._replace(wait_nodes=await _unfinished_nodes(context, stored))
     past = history.History(stored)

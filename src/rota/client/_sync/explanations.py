@@ -64,7 +64,7 @@ def _add_progress(context: BoundQueue, state: ExplainInput) -> tuple[ExplainInpu
         return state, ()
     stored = workflows.load(context, job.id)
     if state.inbox:
-        state = state._replace(unread_messages=len(messages.unread(job, stored, state.inbox)))
+        state = state._replace(unread_messages=len(messages.unread(job, stored)))
     if wait.startswith("dag:"):
         state = state._replace(wait_nodes=_unfinished_nodes(context, stored))
     past = history.History(stored)

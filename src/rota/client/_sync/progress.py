@@ -73,7 +73,7 @@ def _describe(context: BoundQueue, job_id: int, stored: Stored, children: dict[s
             steps.append(step)
     steps = timelines.add_attempts(steps, stored, is_dead=is_dead)
     if job is not None and (inbox := timelines.inbox_of(job, stored[INBOX].value if INBOX in stored else None)):
-        steps = timelines.add_messages(steps, stored, inbox, set(messages.unread(job, stored, inbox)))
+        steps = timelines.add_messages(steps, stored, inbox, set(messages.unread(job, stored)))
     return timelines.in_order(steps, stored)
 
 
