@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -84,6 +85,43 @@ def test_a_request_is_no_failure(app: rota.App, clock: ManualClock, make: Any, a
     run(app, clock, 2)
 
     assert result.get(wait=0) is None
+
+
+@MEMORY
+@pytest.mark.parametrize(("busy_at", "outcome"), [("begin", None), ("commit", "WorkerLost")])
+def test_a_busy_store_uses_an_attempt_only_after_the_call(
+    app: rota.App, clock: ManualClock, busy_at: str, outcome: str | None
+) -> None:
+    faults, calls = [busy_at], []
+
+    def fail_once(at: str) -> None:
+        if at in faults:
+            raise rota.EngineBusy(faults.pop())
+
+    @contextmanager
+    def begin() -> Iterator[rota.Transaction]:
+        fail_once("begin")
+        with app.store.transaction() as tx:
+            yield tx
+            fail_once("commit")
+
+    @rota.atomic(begin)
+    def pay(tx: rota.Transaction) -> None:
+        calls.append(None)
+
+    @app.task
+    def checkout() -> str | None:
+        try:
+            with current_job().step_options(max_attempts=1):
+                current_job().step("pay", pay)
+        except rota.StepFailed as error:
+            return error.error_type
+        return None
+
+    result = checkout.enqueue()
+    run(app, clock, 2, 100)
+
+    assert (result.get(wait=0), len(calls)) == (outcome, 1)
 
 
 @pytest.mark.parametrize("action", ["redrive", "repair", "cancel"])
