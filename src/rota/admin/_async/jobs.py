@@ -21,8 +21,8 @@ from rota.utils.commands import Command
 from rota.utils.formatting import pluralize
 
 _MAX_CHECKED_JOBS = 500  # Each unique key costs a query.
-_ENDED_BY_A_RUN = "redriven:", "quota:"
-"""The waits whose end only a run of the job can notice."""
+_ENDED_BY_A_RUN = "redriven:", "dag:", "quota:"
+"""The waits that can be over without waking the job, as when a child was redriven or a rate was raised."""
 _WAITS = {
     "sleep": "sleeping in a workflow, which only ending the wait changes",
     "signal": "waiting for a signal, which only sending it or ending the wait changes",
