@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
+from collections import Counter
 from contextlib import nullcontext
 from functools import partial
 
@@ -18,6 +19,7 @@ from rota.testing import ManualClock
 HOUR = 3600
 TIMEOUT = 100 * HOUR
 KILLERS = "fail", "error", "timeout", "crash"
+APPROVALS = rota.Inbox("approvals", dict[str, int])
 
 
 class TickingClock(ManualClock):
@@ -32,6 +34,7 @@ def generate(rng: random.Random) -> list[tuple]:
     """Return a program."""
     numbers = itertools.count()
     weights = {"step": 6, "parallel": 3, "signal": 2, "gather": 2, "sleep": 1, "loop": 1, "fallback": 1}
+    weights |= {"counted": 2, "dag": 2, "message": 2}
 
     def statement(depth):
         choices = weights | ({"saga": 5} if depth else {})
@@ -42,6 +45,10 @@ def generate(rng: random.Random) -> list[tuple]:
                 return kind, name, {f"{name}/{index}": rng.randrange(4) for index in range(3)}, rng.choice([1, 3])
             case "gather":
                 return kind, name, rng.choice(["plain child", "child workflow"])
+            case "counted":
+                return kind, name, rng.choice([1, 3])
+            case "dag":
+                return kind, name, {node: rng.sample("abc"[:i], rng.randint(0, i)) for i, node in enumerate("abc")}
             case "saga":
                 # A bare handler that the workflow gets past looks like a fallback, so its undoing is invisible.
                 style = rng.choice(["shield", "shield and go on", "bare handler", "children", "after an if"])
@@ -65,13 +72,19 @@ def effects_of(program, undoing=True):
             yield from details[0]
         elif kind == "gather":
             yield from (f"{name}/0", f"{name}/1")
-        elif kind not in ("signal", "sleep"):
+        elif kind == "dag":
+            yield from (f"{name}/{node}" for node in details[0])
+        elif kind not in ("signal", "message", "sleep"):
             yield name
 
 
-def signals_of(program):
+def statements_of(program, wanted):
+    """Yield the name and details of each statement of one kind."""
     for kind, name, *details in program:
-        yield from [name] if kind == "signal" else signals_of(details[0]) if kind == "saga" else ()
+        if kind == wanted:
+            yield name, *details
+        elif kind == "saga":
+            yield from statements_of(details[0], wanted)
 
 
 class World:
@@ -79,6 +92,7 @@ class World:
 
     Attributes:
         broken: How each broken effect ends its attempt. After a timeout or a crash, it has happened all the same.
+        calls: How often each function has been called since the test last cleared this.
         effects: The effects since the test last cleared this.
         ever: All effects so far.
         latest: The effects since the workflow's latest run began.
@@ -90,10 +104,12 @@ class World:
         self.clock = clock
         self.broken, self.effects, self.seen, self.faults = {}, [], {}, []
         self.ever, self.latest, self.undone = set(), set(), set()
+        self.calls = Counter()
         self._serial_numbers = itertools.count()
 
     async def perform(self, name, basis=None, delay=0):
         """Return a value that no other call returns, along with the `basis` on which it was computed."""
+        self.calls[name] += 1
         for _ in range(delay):
             await asyncio.sleep(0)
         if (killer := self.broken.get(name)) in ("fail", "error"):
@@ -142,7 +158,7 @@ class Workflow:
                 if undone := world.undone.intersection(self._begun):
                     world.faults.append(f"it went on without {sorted(undone)}")
 
-        self.task = app.task(flow, **options)
+        self.task = app.task(flow, inbox=APPROVALS, **options)
 
     async def _block(self, program):
         for kind, *arguments in program:
@@ -151,9 +167,9 @@ class Workflow:
     def _basis(self):
         return sorted(self._world.seen.values())
 
-    def _accept(self, names, values):
+    def _accept(self, names, values, basis=None):
         """Check that values were computed from what precedes them now. One from an operator has no basis."""
-        world, basis = self._world, self._basis()
+        world, basis = self._world, self._basis() if basis is None else basis
         for name, (number, used) in zip(names, values, strict=True):
             if used not in (None, basis):
                 world.faults.append(f"{name} kept a value that was computed from forgotten ones")
@@ -162,6 +178,14 @@ class Workflow:
     async def _step(self, job, name):
         self._begun.append(name)
         self._accept([name], [await job.astep(name, self._world.perform, name, self._basis())])
+
+    async def _counted(self, job, name, limit):
+        try:
+            with job.step_options(max_attempts=limit):
+                await self._step(job, name)
+        finally:
+            if self._world.calls[name] > limit:
+                self._world.faults.append(f"{name} was called more than {limit} times")
 
     async def _parallel(self, job, name, delays, limit):
         self._begun += delays
@@ -184,12 +208,25 @@ class Workflow:
         items = [self._children[child].item(each, self._basis()) for each in names]
         self._accept(names, await job.agather(name, items))
 
+    async def _dag(self, job, name, needs):
+        def item(node, *results):
+            return self._children["plain child"].item(f"{name}/{node}", basis + [number for number, _ in results])
+
+        basis = self._basis()
+        self._begun += [f"{name}/{node}" for node in needs]
+        results = await job.adag(name, {node: partial(item, node) for node in needs}, after=needs)
+        for node, others in needs.items():
+            self._accept([f"{name}/{node}"], [results[node]], basis + [results[other][0] for other in others])
+
     async def _sleep(self, job, name):
         await job.asleep(name, 60)
 
-    async def _signal(self, job, name):
+    async def _message(self, job, name):
+        await self._signal(job, name, APPROVALS)
+
+    async def _signal(self, job, name, inbox=None):
         """A signal is an approval of the values that the workflow had when it was sent."""
-        approved = await job.areceive(rota.Signal(name, dict[str, int]), timeout=10**8)
+        approved = await job.areceive(inbox or rota.Signal(name, dict[str, int]), timeout=10**8)
         if stale := [each for each, number in approved.items() if self._world.seen.get(each, number) != number]:
             self._world.faults.append(f"{name} approved older values of {stale}")
 
