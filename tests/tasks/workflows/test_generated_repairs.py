@@ -84,6 +84,7 @@ class Incident:
             assert source != "explain"
             message = str(error)
             assert ("has no gaps" in message) == leaves_gap, message
+            assert not leaves_gap or f"{APPROVALS.name}/{int(number) + 1}" in self.listed(options)
             with pytest.raises(ValueError):
                 self.queue.redrive([self.id], **options)
             assert (self.queue.get_job(self.id).state, self.queue.steps(self.id)) == ("dead", steps)
