@@ -22,6 +22,7 @@ from contrib.django.project import override_settings  # That module configures D
 from rota.contrib.django import application, framework
 from rota.tasks.workflows import errors
 from rota.testing import ManualClock
+from support.studio import Studio
 
 if framework.django.VERSION >= (6,):
     from django.tasks import task as django_task
@@ -73,8 +74,9 @@ def add(a: int, b: int) -> int:
     return a + b
 
 
-def write(store: rota.Store) -> None:
-    """Start the work, and leave it unfinished. The patches replace what differs between runs or machines."""
+@contextmanager
+def _reproducible() -> Iterator[None]:
+    """Replace what differs between runs or machines."""
     describe = errors.describe
     with (
         patch("rota.utils.validation.new_worker_id", return_value="worker"),
@@ -83,6 +85,19 @@ def write(store: rota.Store) -> None:
         patch("rota.contrib.celery.messages.uuid4", side_effect=[UUID(int=1), UUID(int=2)]),
         patch("kombu.transport.virtual.Channel._next_delivery_tag", return_value="tag"),
     ):
+        yield
+
+
+def write_studio(store: rota.Store) -> None:
+    """Start the work of `support.studio`, and leave it unfinished."""
+    without_frames = patch("rota.utils.tracebacks.format_traceback", lambda error, frames: repr(error))
+    with _reproducible(), without_frames, closing(rota.App(store)) as app:
+        Studio(app).start()
+
+
+def write(store: rota.Store) -> None:
+    """Start the work, and leave it unfinished."""
+    with _reproducible():
         _write_tasks(store)
         with _django(store) as app:
             add.enqueue(1, b=2)

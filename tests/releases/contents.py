@@ -9,6 +9,7 @@ from rota import DeadLetterFilter, JobSpec
 from rota.client import transfer
 from rota.model.rows import NewMetric, WorkerReport
 from rota.testing import ManualClock
+from support import studio
 
 from . import applications
 
@@ -34,6 +35,13 @@ def write(store: rota.Store, clock: ManualClock, release: str) -> None:
         write_job_without_its_key(store)
     if release not in ("0.1.0", "0.2.0.dev3"):
         store.configure("calls", group="x", max_running=3, rate="10/s")
+    if has_studio(release):
+        applications.write_studio(store)
+
+
+def has_studio(release: str) -> bool:
+    """Return whether a release had the features of `support.studio`."""
+    return not release.startswith(("0.1.", "0.2.")) and release not in ("0.3.0.dev5", "0.3.0.dev7")
 
 
 def write_job_without_its_key(store: rota.Store) -> None:
@@ -174,4 +182,4 @@ def process(store: rota.Store, clock: ManualClock) -> list[Any]:
 
 
 def _plain_queues(store: rota.Store) -> list[str]:
-    return [name for name in store.queues() if name not in applications.QUEUES]
+    return [name for name in store.queues() if name not in (*applications.QUEUES, *studio.QUEUES)]

@@ -73,7 +73,11 @@ def report(connection: Connection, worker: str, *, age: int, **about: Any) -> No
 
 
 @pytest.mark.parametrize(
-    "release", ["0.1.0", *(pytest.param(name, marks=pytest.mark.long) for name in ("0.2.0.dev3", OLD, "0.3.0.dev5"))]
+    "release",
+    [
+        "0.1.0",
+        *(pytest.param(name, marks=pytest.mark.long) for name in ("0.2.0.dev3", OLD, "0.3.0.dev5", "0.3.0.dev7")),
+    ],
 )
 def test_migration_gets_past_traffic_one_table_at_a_time(old_url: str, admin: Connection) -> None:
     """Every request outlasts a first attempt. The report is long, but not in the way."""

@@ -6,6 +6,7 @@ import hashlib
 import random
 import re
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -16,6 +17,7 @@ import pytest
 import rota
 from rota.client import transfer
 from rota.testing import ManualClock
+from support.studio import Studio
 
 from . import applications, contents
 from .history import COMMITS
@@ -42,7 +44,7 @@ def load(export: str, store: rota.Store, clock: ManualClock) -> None:
     transfer.load(store.session.engine, transfer.read_export(export.splitlines()))
 
 
-def exercise(url: str, fill: Fill | None) -> list[Any]:
+def exercise(release: str, url: str, fill: Fill | None) -> list[Any]:
     """Return a store's contents, a log of processing all its jobs, and its contents afterwards.
 
     Then check that the unfinished work of its applications resumes correctly.
@@ -55,6 +57,9 @@ def exercise(url: str, fill: Fill | None) -> list[Any]:
         clock.set(contents.WRITTEN_AT + 60)
         with rota.open(url, clock=clock, rng=random.Random(1)) as store:
             results = [contents.read(store), contents.process(store, clock), contents.read(store)]
+            if contents.has_studio(release):
+                with closing(rota.App(store)) as app:
+                    Studio(app).finish()
             assert applications.resume(store, clock, contents.WRITTEN_AT) == applications.EXPECTED
             return results
 
@@ -64,7 +69,7 @@ def transcript(release: str, url: str, fill: Fill | None) -> list[str]:
 
     IDs are replaced by their rank, because restores and empty claims leave gaps in the sequence.
     """
-    text = repr(exercise(url, fill))
+    text = repr(exercise(release, url, fill))
     if release in ("0.1.0", "0.2.0.dev3"):  # These did not record which worker a job had died with.
         text = re.sub(r"(, )?Failure\([^()]*error='worker lost'\)", "", text)
     if release.startswith(("0.1.", "0.2.")):  # Nor where a step began. An error's number counts earlier checkpoints.

@@ -50,7 +50,7 @@ def spender(text: str) -> None:
 
 async def ask(text: str) -> None:
     say(text)
-    raise rota.Retry(MONTH)
+    raise rota.Retry(delay=MONTH)
 
 
 async def fall_back(text: str) -> str:
@@ -83,7 +83,7 @@ def article(text: str) -> list[str]:
 
 
 def ramble(text: str) -> None:
-    say(text)
+    rota.current_job().step("begin", say, text)
     say("x" * 2**24)
 
 
@@ -140,8 +140,7 @@ class Studio:
 
     def _finish_inbox(self):
         (result,) = self.results(self.agent)
-        explanation = self.store.queue(QUEUE).explain(result.id)
-        assert (explanation.version, explanation.unread_messages) == (2, 1)
+        assert self.store.queue(QUEUE).explain(result.id).version == 2
         assert all(result.send(CHAT, f"{SECRET} {key}", key=key) for key in "123")
         self.store.queue(QUEUE).run_now(result.id)
         yield

@@ -727,6 +727,7 @@ CREATE FUNCTION rota._release_group(p_queue text, p_id bigint) RETURNS void LANG
 CREATE FUNCTION rota._renumber_callback(p_job rota.finished_jobs, p_new_id bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._replace_holder(p_now bigint, p_options rota.queues, p_id bigint, p_job rota.new_job) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._requeue(p_now bigint, p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._requeue_dead(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[], p_in_transaction boolean) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._require(p_is_valid boolean, p_name text, p_rule text, p_value text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._reserve_capacity(p_now bigint, p_keys text[], p_n bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._retains_dead_members(p_batch bigint) RETURNS boolean LANGUAGE plpgsql STABLE STRICT AS '';
@@ -786,6 +787,7 @@ CREATE FUNCTION rota.ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bi
 CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[], p_in_transaction boolean DEFAULT false) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.cancel_children(p_now bigint, p_queue text, p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.charge_limit(p_now bigint, p_queue text, p_key text, p_amount bigint, p_listed boolean, p_if_free boolean) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.check_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.checkpoint_values(p_queue text, p_id bigint, p_names json) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean, p_keep_dead bigint) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
@@ -794,6 +796,7 @@ CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
 CREATE FUNCTION rota.configure_group(p_now bigint, p_queue text, p_group text, p_changes json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.count_unblocked(p_now bigint, p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.delete_limit(p_key text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.dump_jobs(p_queue text, p_id bigint, p_limit bigint) RETURNS TABLE(job rota.all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE AS '';
@@ -1059,6 +1062,8 @@ INSERT INTO rota.audit_log OVERRIDING SYSTEM VALUE VALUES (1, 1800000033000000, 
 INSERT INTO rota.batches VALUES (111, 'ended', 'parts', 'done', 1800000033000000, 1800000033000000, 2, 'parts', 116, NULL);
 INSERT INTO rota.batches VALUES (117, 'open', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
 INSERT INTO rota.batches VALUES (120, 'held up', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
+INSERT INTO rota.batches VALUES (149, 'etl/fast', 'studio', 'settled', 1800000033000000, 1800000033000000, 1, 'studio', 155, NULL);
+INSERT INTO rota.batches VALUES (151, 'etl/slow', 'studio-slow', 'settled', 1800000033000000, NULL, 1, 'studio', NULL, '{"payload":"{\"id\":140,\"gather\":\"etl/slow\",\"index\":0,\"dag_wait\":0}","options":{"visibility":300000000,"max_attempts":null,"backoff":5000000,"keep_done":0,"keep_dead":null},"group":null,"name":"rota.wake","delay":null,"run_at":null,"priority":2147483647,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":"{\"rota-wakes\":\"140 dag:0\"}"}');
 INSERT INTO rota.batches VALUES (20, 'finished', 'tasks', 'settled', 1800000000000000, 1800000000000000, 1, 'tasks', 33, NULL);
 INSERT INTO rota.batches VALUES (28, 'parts', 'tasks', 'settled', 1800000000000000, 1800000000000000, 2, 'tasks', 40, NULL);
 INSERT INTO rota.batches VALUES (35, 'waiting', 'tasks', 'settled', 1800000000000000, NULL, 2, 'tasks', NULL, '{"payload":"{\"id\":6,\"gather\":\"waiting\",\"index\":0}","options":{"visibility":300000000,"max_attempts":null,"backoff":5000000,"keep_done":0,"keep_dead":null},"group":null,"name":"rota.wake","delay":null,"run_at":null,"priority":2147483647,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":"{\"rota-wakes\":\"6 settled:waiting:0\"}"}');
@@ -1104,6 +1109,73 @@ null');
 INSERT INTO rota.checkpoints VALUES (13, 1800000000000000, 'tasks', 'until:sleep:hold', 'signal:paid');
 INSERT INTO rota.checkpoints VALUES (13, 1800000000000000, 'tasks', 'waiting', 'sleep:hold');
 INSERT INTO rota.checkpoints VALUES (13, 1800000000000000, 'tasks', 'workflow', '');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'attempts:step:turn 0', '["first", 1, 1]');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'deadline:signal:chat/0', '1800000033000000');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'deadline:signal:chat/1', '1802592033000000');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'deadline:sleep:idle', '1802592033000000');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'inbox', 'chat');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'signal:chat/0', '#arguments cea3878a334b240469d159ff840b6434
+"classified read"');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'signal:chat/1', '#arguments 4129e2a8044a57ce7635fd6023661cd6
+"classified unread"');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'sleep:idle', 'signal:chat/0');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'step:greet', '#arguments 7ba6d6476463:call=
+"classified"');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'step:turn 0', '#arguments 3c2cf196c279:call=
+"classified read"');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'until:sleep:idle', 'signal:chat/0');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'version', '2');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'waiting', 'signal:chat/1');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', 'workflow', 'holds group');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', '~output', '000000002 000000002 000000061 000000000');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', '~output:0', '[1,["classified"],[]]');
+INSERT INTO rota.checkpoints VALUES (137, 1800000033000000, 'studio', '~output:1', '[2,["classified read"],[]]');
+INSERT INTO rota.checkpoints VALUES (138, 1800000033000000, 'studio', 'step:first', '#arguments 6d733c7c684b:call=
+"classified 1"');
+INSERT INTO rota.checkpoints VALUES (138, 1800000033000000, 'studio', 'waiting', 'quota:tokens:acme');
+INSERT INTO rota.checkpoints VALUES (138, 1800000033000000, 'studio', 'workflow', 'holds group');
+INSERT INTO rota.checkpoints VALUES (138, 1800000033000000, 'studio', '~output', '000000001 000000001 000000030 000000000');
+INSERT INTO rota.checkpoints VALUES (138, 1800000033000000, 'studio', '~output:0', '[1,["classified 1"],[]]');
+INSERT INTO rota.checkpoints VALUES (139, 1800000033000000, 'studio', 'attempts:step:large', '["first", 1, 2]');
+INSERT INTO rota.checkpoints VALUES (139, 1800000033000000, 'studio', 'workflow', 'holds group');
+INSERT INTO rota.checkpoints VALUES (139, 1800000033000000, 'studio', '~output', '000000001 000000001 000000028 000000000');
+INSERT INTO rota.checkpoints VALUES (139, 1800000033000000, 'studio', '~output:0', '[1,["classified"],[]]');
+INSERT INTO rota.checkpoints VALUES (140, 1800000033000000, 'studio', 'children:etl/fast', '[[["studio", 149, 1]], [], "a0149c20ffa75c5c", ["join"]]');
+INSERT INTO rota.checkpoints VALUES (140, 1800000033000000, 'studio', 'children:etl/slow', '[[["studio-slow", 151, 1]], [], "a0149c20ffa75c5c", ["join"]]');
+INSERT INTO rota.checkpoints VALUES (140, 1800000033000000, 'studio', 'graph:etl', '{"fast": [], "slow": [], "both": ["fast", "slow"]}');
+INSERT INTO rota.checkpoints VALUES (140, 1800000033000000, 'studio', 'settled:etl/fast:0', '');
+INSERT INTO rota.checkpoints VALUES (140, 1800000033000000, 'studio', 'waiting', 'dag:0');
+INSERT INTO rota.checkpoints VALUES (140, 1800000033000000, 'studio', 'workflow', 'holds group');
+INSERT INTO rota.checkpoints VALUES (143, 1800000033000000, 'studio', 'step:draft', '#arguments c6ac6b27fd51:call=
+"classified draft"');
+INSERT INTO rota.checkpoints VALUES (143, 1800000033000000, 'studio', 'step:outline', '#arguments 823e495e3e8d:call=
+"classified outline"');
+INSERT INTO rota.checkpoints VALUES (143, 1800000033000000, 'studio', 'step:research', '#arguments 06fcab0a6054:call=
+"classified research"');
+INSERT INTO rota.checkpoints VALUES (143, 1800000033000000, 'studio', 'workflow', 'holds group');
+INSERT INTO rota.checkpoints VALUES (143, 1800000033000000, 'studio', '~output', '000000003 000000001 000000107 000000000');
+INSERT INTO rota.checkpoints VALUES (143, 1800000033000000, 'studio', '~output:0', '[1,["classified research"],[]]');
+INSERT INTO rota.checkpoints VALUES (143, 1800000033000000, 'studio', '~output:1', '[1,["classified outline"],[]]');
+INSERT INTO rota.checkpoints VALUES (143, 1800000033000000, 'studio', '~output:2', '[1,["classified draft"],[]]');
+INSERT INTO rota.checkpoints VALUES (144, 1800000033000000, 'studio', 'step:begin', '#arguments 7ba6d6476463:call=
+"classified"');
+INSERT INTO rota.checkpoints VALUES (144, 1800000033000000, 'studio', 'workflow', 'holds group');
+INSERT INTO rota.checkpoints VALUES (144, 1800000033000000, 'studio', '~output', '000000002 000000001 016777216 000000000');
+INSERT INTO rota.checkpoints VALUES (144, 1800000033000000, 'studio', '~output:0', '[1,["classified"],[]]');
+INSERT INTO rota.checkpoints VALUES (144, 1800000033000000, 'studio', '~output:1', '[1,[],[],"cut"]');
+INSERT INTO rota.checkpoints VALUES (150, 1800000033000000, 'studio', '~output', '000000001 000000001 000000028 000000000');
+INSERT INTO rota.checkpoints VALUES (150, 1800000033000000, 'studio', '~output:0', '[1,["classified"],[]]');
+INSERT INTO rota.checkpoints VALUES (158, 1800000033000000, 'studio', 'inherited', '["step:research", "step:outline"]');
+INSERT INTO rota.checkpoints VALUES (158, 1800000033000000, 'studio', 'step:draft', '#arguments c6ac6b27fd51:call=
+"classified draft"');
+INSERT INTO rota.checkpoints VALUES (158, 1800000033000000, 'studio', 'step:outline', '#arguments 823e495e3e8d:call=
+"classified outline"');
+INSERT INTO rota.checkpoints VALUES (158, 1800000033000000, 'studio', 'step:research', '#arguments 06fcab0a6054:call=
+"classified research"');
+INSERT INTO rota.checkpoints VALUES (158, 1800000033000000, 'studio', 'version', '1');
+INSERT INTO rota.checkpoints VALUES (158, 1800000033000000, 'studio', 'workflow', 'holds group');
+INSERT INTO rota.checkpoints VALUES (158, 1800000033000000, 'studio', '~output', '000000001 000000001 000000034 000000000');
+INSERT INTO rota.checkpoints VALUES (158, 1800000033000000, 'studio', '~output:0', '[1,["classified draft"],[]]');
 INSERT INTO rota.checkpoints VALUES (2, 1800000000000000, 'tasks', 'deadline:signal:paid', '1800864000000000');
 INSERT INTO rota.checkpoints VALUES (2, 1800000000000000, 'tasks', 'deadline:sleep:first', '1800000000000000');
 INSERT INTO rota.checkpoints VALUES (2, 1800000000000000, 'tasks', 'sleep:first', '');
@@ -1163,6 +1235,11 @@ INSERT INTO rota.finished_jobs VALUES (10, 1800000000000000, 1800000000000000, 1
 INSERT INTO rota.finished_jobs VALUES (112, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000112, NULL, NULL, 1, NULL, 111, NULL, NULL, NULL, NULL, '1', NULL, NULL, NULL, NULL, NULL, NULL);
 INSERT INTO rota.finished_jobs VALUES (113, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000113, NULL, NULL, 1, NULL, 111, NULL, NULL, NULL, NULL, '2', NULL, NULL, NULL, NULL, NULL, NULL);
 INSERT INTO rota.finished_jobs VALUES (122, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'dead', NULL, NULL, NULL, 1, NULL, 120, NULL, NULL, NULL, NULL, '6', 'no such part', 'no such part', '[{"at": 1800000033000000, "error": "no such part", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
+INSERT INTO rota.finished_jobs VALUES (142, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'studio', 'done', 180259203300000000000000000000000142, 'acme', NULL, 3, NULL, NULL, 'backfill:d39c970c7b32c9ad3404df16:1577836800000000', 1802592033000000, 'report', '{"rota-task":"report","rota-fire-time":"2020-01-01T00:00:00Z"}', '{"text":"classified"}', NULL, NULL, NULL, NULL, '"classified 2020 09:00"', NULL);
+INSERT INTO rota.finished_jobs VALUES (143, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, 'studio', 'done', 180259203300000000000000000000000143, 'acme', NULL, 3, NULL, NULL, NULL, NULL, 'article', '{"rota-task":"article"}', '{"text":"classified"}', NULL, NULL, NULL, NULL, '["classified research","classified outline","classified draft"]', NULL);
+INSERT INTO rota.finished_jobs VALUES (144, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, 'studio', 'done', 180259203300000000000000000000000144, 'acme', NULL, 3, NULL, NULL, NULL, NULL, 'ramble', '{"rota-task":"ramble"}', '{"text":"classified"}', NULL, NULL, NULL, NULL, NULL, NULL);
+INSERT INTO rota.finished_jobs VALUES (150, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 1576800000000000, 0, true, 'studio', 'done', 337680003300000000000000000000000150, NULL, NULL, 3, NULL, 149, NULL, NULL, 'join', '{"rota-parent":"0 140 studio","rota-task":"join"}', '{"parts":["classified"]}', NULL, NULL, NULL, NULL, '"classified"', NULL);
+INSERT INTO rota.finished_jobs VALUES (158, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, 'studio', 'done', 180259203300000000000000000000000158, 'acme', NULL, 3, NULL, NULL, NULL, NULL, 'article', '{"rota-task":"article"}', '{"text":"classified"}', NULL, NULL, NULL, NULL, '["classified research","classified outline","classified draft"]', NULL);
 INSERT INTO rota.finished_jobs VALUES (21, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 1576800000000000, 0, false, 'tasks', 'done', 337680000000000000000000000000000021, NULL, NULL, 3, NULL, 20, NULL, NULL, 'double', '{"rota-parent":"0 6 tasks","rota-task":"double"}', '{"number":1}', NULL, NULL, NULL, NULL, '2', NULL);
 INSERT INTO rota.finished_jobs VALUES (29, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 1576800000000000, 0, false, 'tasks', 'done', 337680000000000000000000000000000029, NULL, NULL, 3, NULL, 28, NULL, NULL, 'double', '{"rota-parent":"0 12 tasks","rota-task":"double"}', '{"number":4}', NULL, NULL, NULL, NULL, '8', NULL);
 INSERT INTO rota.finished_jobs VALUES (36, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 5000000, 1576800000000000, 0, false, 'tasks', 'done', 337680000000000000000000000000000036, NULL, NULL, 3, NULL, 35, NULL, NULL, 'double', '{"rota-parent":"0 6 tasks","rota-task":"double"}', '{"number":2}', NULL, NULL, NULL, NULL, '4', NULL);
@@ -1187,6 +1264,7 @@ INSERT INTO rota.groups VALUES ('stepsa', 16, 'steps', 3, 78, 78, NULL, 0, NULL
 INSERT INTO rota.groups VALUES ('stepsb', 17, 'steps', 3, 79, 79, NULL, 0, NULL);
 INSERT INTO rota.groups VALUES ('stepsc', 18, 'steps', 3, 80, 80, NULL, 0, NULL);
 INSERT INTO rota.groups VALUES ('stepsd', 19, 'steps', 3, 81, 81, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('studioacme', 93, 'studio', 4, 158, 180000003300000000000000000000000137, '{"0": [1800000033000000, 160]}', 0, NULL);
 INSERT INTO rota.jobs VALUES (1, 1801209600000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180120960000000000000000000000000001, NULL, NULL, NULL, 14, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'trial', '{"rota-task":"trial"}', '{"name":"ada"}', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (100, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 3, false, false, false, false, 'calls', 'ready', -29999819999996699999999999999999999999900, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",3]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (102, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'paused', 'ready', 180000003300000000000000000000000102, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '"later"', NULL, NULL, NULL, NULL);
@@ -1206,6 +1284,11 @@ INSERT INTO rota.jobs VALUES (13, 1800000000000000, 1800000000000000, 0, 1, 3000
 INSERT INTO rota.jobs VALUES (131, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000131, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z","rota-schedule":"227abce609e3e21d"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (134, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'invoices', 'ready', 180000003300000000000000000000000134, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, 0, NULL, NULL, '"first"', 'no such customer', 'no such customer', '[{"at": 1800000033000000, "error": "no such customer", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL);
 INSERT INTO rota.jobs VALUES (136, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'invoices', 'ready', 180000003300000000000000000000000136, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'invoice', 0, NULL, NULL, '"second"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (137, 1802592033000000, 1800000033000000, 0, 2, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'studio', 'scheduled', 180259203300000000000000000000000137, 'studioacme', 'acme', NULL, 159, 1800000033000000, 1800000063000000, NULL, 3, NULL, NULL, NULL, NULL, 'agent', '{"rota-inbox":"chat","rota-task":"agent"}', '{"greeting":"classified"}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (138, 1800003633000000, 1800000033000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'studio', 'scheduled', 180000363300000000000000000000000138, 'studioacme', 'acme', NULL, 146, 1800000033000000, 1800000063000000, NULL, 3, NULL, NULL, NULL, NULL, 'spender', '{"rota-task":"spender"}', '{"text":"classified"}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (139, 1802592033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'studio', 'scheduled', 180259203300000000000000000000000139, 'studioacme', 'acme', NULL, 147, 1800000033000000, 1800000063000000, NULL, 3, NULL, NULL, NULL, NULL, 'fall_back', '{"rota-task":"fall_back"}', '{"text":"classified"}', 'Retry(''retry'')', 'Retry(…)', '[{"at": 1800000033000000, "error": "Retry(''retry'')", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL);
+INSERT INTO rota.jobs VALUES (140, 1800003633000000, 1800000033000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'studio', 'scheduled', 180000363300000000000000000000000140, 'studioacme', 'acme', NULL, 148, 1800000033000000, 1800000063000000, NULL, 3, NULL, NULL, NULL, NULL, 'pipeline', '{"rota-task":"pipeline"}', '{"text":"classified"}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (152, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 1576800000000000, 0, true, false, false, false, 'studio-slow', 'ready', 180000003300000000000000000000000152, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, 151, NULL, NULL, 'join', '{"rota-parent":"0 140 studio","rota-task":"join"}', '{"parts":["slow"]}', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (2, 1800864000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180086400000000000000000000000000002, NULL, NULL, NULL, 15, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'hold', '{"rota-task":"hold"}', '{"name":"awaiting","days":0}', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (3, 1800864000000000, 1800000000000000, 0, 1, 300000000, 5000000, 2592000000000, 0, false, false, true, false, 'tasks', 'scheduled', 180086400000000000000000000000000003, NULL, NULL, NULL, 16, 1800000000000000, 1800000030000000, NULL, 3, NULL, NULL, NULL, NULL, 'hold', '{"rota-task":"hold"}', '{"name":"timing out","days":0}', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (37, 1800604800000000, 1800000000000000, 0, 0, 300000000, 5000000, 1576800000000000, 0, true, false, false, false, 'tasks', 'scheduled', 180060480000000000000000000000000037, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, 35, NULL, NULL, 'double', '{"rota-parent":"1 6 tasks","rota-task":"double"}', '{"number":3}', NULL, NULL, NULL, NULL);
@@ -1251,11 +1334,13 @@ INSERT INTO rota.limits VALUES ('group:calls', NULL, NULL, 100000, NULL, NULL, 
 INSERT INTO rota.limits VALUES ('group:callsx', 3, '10/s', 100000, 1, NULL, 0, 0, '{}');
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 7, 4, 'e5ef1fa49dc889a3', '2027-01-08 17:20:23.001002+00', false, '2027-01-08 17:20:22.693349+00', 16386);
+INSERT INTO rota.limits VALUES ('shared:tokens:acme', NULL, '1/d', 86400000000, 1, 86400000000, 1800864033000000, 777600000000, '{}');
+INSERT INTO rota.meta VALUES (true, 8, 4, '47eb610c5f2d6807', '2027-01-09 01:40:34.265679+00', false, '2027-01-09 01:40:33.861337+00', 16386);
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
 INSERT INTO rota.pauses VALUES ('rota.bindings', 'schedule c15c2e281ec790d7 manual', 1800000033000000, 1834560033000000, '131 1800000033000000');
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 79 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
+INSERT INTO rota.pauses VALUES ('studio-slow', '', 1800000033000000, NULL, 'holds up a node');
 INSERT INTO rota.queues VALUES ('calls', ' {"max_running":5,"max_running_per_group":2,"rate_per_group":"1/s","limits":["api"]}', false, false, false, 3, 2, 1000000, 1, '{own:calls,shared:api}');
 INSERT INTO rota.queues VALUES ('events', '{"on_dead":"pause","transport":true,"max_attempts":2}', true, true, true, 2, 1, NULL, NULL, NULL);
 INSERT INTO rota.queues VALUES ('steps', '{"ordered":true,"on_dead":"pause"}', true, false, true, 3, 1, NULL, NULL, NULL);
@@ -1267,7 +1352,24 @@ INSERT INTO rota.ready_samples VALUES ('minute', 1800000000000000, 'mails', 3);
 INSERT INTO rota.ready_samples VALUES ('minute', 1800000000000000, 'steps', 9);
 INSERT INTO rota.scan_cursors VALUES ('default', 6, '846', '{}', 1);
 INSERT INTO rota.scan_cursors VALUES ('mails', 11, '887', '{}', 8);
+INSERT INTO rota.scan_cursors VALUES ('studio', 89, '1018', '{}', 8);
+INSERT INTO rota.scan_cursors VALUES ('studio-slow', 90, '1019', '{}', 1);
 INSERT INTO rota.scan_cursors VALUES ('tasks', 5, '839', '{}', 8);
+INSERT INTO rota.scan_ranges VALUES ('1018', 0, 0, 'studio', 'finished_jobs', 180259203300000000000000000000000142, 180259203300000000000000000000000142);
+INSERT INTO rota.scan_ranges VALUES ('1018', 0, 0, 'studio', 'finished_jobs', 180259203300000000000000000000000143, 180259203300000000000000000000000144);
+INSERT INTO rota.scan_ranges VALUES ('1018', 0, 0, 'studio', 'finished_jobs', 180259203300000000000000000000000158, 180259203300000000000000000000000158);
+INSERT INTO rota.scan_ranges VALUES ('1018', 0, 0, 'studio', 'finished_jobs', 337680003300000000000000000000000150, 337680003300000000000000000000000150);
+INSERT INTO rota.scan_ranges VALUES ('1018', 0, 0, 'studio', 'scheduled', 180000363300000000000000000000000138, 180000363300000000000000000000000138);
+INSERT INTO rota.scan_ranges VALUES ('1018', 0, 0, 'studio', 'scheduled', 180000363300000000000000000000000140, 180000363300000000000000000000000140);
+INSERT INTO rota.scan_ranges VALUES ('1018', 0, 0, 'studio', 'scheduled', 180259203300000000000000000000000137, 180259203300000000000000000000000137);
+INSERT INTO rota.scan_ranges VALUES ('1018', 0, 0, 'studio', 'scheduled', 180259203300000000000000000000000139, 180259203300000000000000000000000139);
+INSERT INTO rota.scan_ranges VALUES ('1019', 0, 0, 'studio-slow', 'ready', 180000003300000000000000000000000152, 180000003300000000000000000000000152);
+INSERT INTO rota.scan_ranges VALUES ('1020', 1, 0, 'studio', 'blocked', 180000003300000000000000000000000137, 180000003300000000000000000000000137);
+INSERT INTO rota.scan_ranges VALUES ('1020', 1, 0, 'studio', 'dirty_groups', 91, 91);
+INSERT INTO rota.scan_ranges VALUES ('1020', 1, 0, 'studio', 'scheduled', 180259203300000000000000000000000137, 180259203300000000000000000000000137);
+INSERT INTO rota.scan_ranges VALUES ('1021', 1, 0, 'studio', 'blocked', 180000003300000000000000000000000137, 180000003300000000000000000000000137);
+INSERT INTO rota.scan_ranges VALUES ('1021', 1, 0, 'studio', 'dirty_groups', 92, 92);
+INSERT INTO rota.scan_ranges VALUES ('1021', 1, 0, 'studio', 'scheduled', 180259203300000000000000000000000137, 180259203300000000000000000000000137);
 INSERT INTO rota.scan_ranges VALUES ('839', 0, 0, 'tasks', 'finished_jobs', 180259200000000000000000000000000010, 180259200000000000000000000000000010);
 INSERT INTO rota.scan_ranges VALUES ('839', 0, 0, 'tasks', 'finished_jobs', 337680000000000000000000000000000021, 337680000000000000000000000000000021);
 INSERT INTO rota.scan_ranges VALUES ('839', 0, 0, 'tasks', 'finished_jobs', 337680000000000000000000000000000029, 337680000000000000000000000000000029);
@@ -1363,6 +1465,7 @@ INSERT INTO rota.scan_ranges VALUES ('938', 1, 0, 'calls', 'throttled', 18000000
 INSERT INTO rota.schedules VALUES ('digest', 132, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 131);
 INSERT INTO rota.schedules VALUES ('poll', 129, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
 INSERT INTO rota.schedules VALUES ('report', 133, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
+INSERT INTO rota.schedules VALUES ('yearly', 141, 'studio', '{"when": "@yearly", "job": {"payload": "{\"text\":\"classified\"}", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": "acme", "name": "report", "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": "{\"rota-task\":\"report\"}"}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1830297600000000, NULL, NULL, NULL, NULL);
 INSERT INTO rota.task_metrics VALUES ('day', 1799971200000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.task_metrics VALUES ('hour', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.task_metrics VALUES ('minute', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
@@ -1373,9 +1476,10 @@ INSERT INTO rota.unique_keys VALUES ('mails', 'once', 76, 0, 1800000033000000, N
 INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 65, 1800086431000000, 1800086431000000, NULL, NULL);
 INSERT INTO rota.unique_keys VALUES ('rota.bindings', '514c5805e701b2230015ebbe276060a3', 47, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '12ae32cb1ec02d01eda3581b127c1fee');
 INSERT INTO rota.unique_keys VALUES ('rota.bindings', '5c11fe842bfc3df5fff191750fd27e7a', 48, 0, 4953600000000000, 'bf3d6408e81c5a311f670c9cad946802', '207e03147c42bbcfede1f98159ba1335');
+INSERT INTO rota.unique_keys VALUES ('studio', 'backfill:d39c970c7b32c9ad3404df16:1577836800000000', 142, 1802592033000000, 1802592033000000, 'report', 'acme');
 SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);
-SELECT pg_catalog.setval('rota.id_sequence', 136, true);
-SELECT pg_catalog.setval('rota.version_sequence', 46, true);
+SELECT pg_catalog.setval('rota.id_sequence', 160, true);
+SELECT pg_catalog.setval('rota.version_sequence', 93, true);
 ALTER TABLE ONLY rota.audit_log
     ADD CONSTRAINT audit_log_pkey PRIMARY KEY (id);
 ALTER TABLE ONLY rota.batches

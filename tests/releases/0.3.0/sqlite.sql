@@ -27,6 +27,8 @@ INSERT INTO "rota_batches" VALUES(35,'waiting','tasks','settled',180000000000000
 INSERT INTO "rota_batches" VALUES(111,'ended','parts','done',1800000033000000,1800000033000000,2,'parts',116,NULL);
 INSERT INTO "rota_batches" VALUES(117,'open','parts','done',1800000033000000,NULL,2,'parts',NULL,'{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
 INSERT INTO "rota_batches" VALUES(120,'held up','parts','done',1800000033000000,NULL,2,'parts',NULL,'{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
+INSERT INTO "rota_batches" VALUES(149,'etl/fast','studio','settled',1800000033000000,1800000033000000,1,'studio',155,NULL);
+INSERT INTO "rota_batches" VALUES(151,'etl/slow','studio-slow','settled',1800000033000000,NULL,1,'studio',NULL,'{"payload":"{\"id\":140,\"gather\":\"etl/slow\",\"index\":0,\"dag_wait\":0}","options":{"visibility":300000000,"max_attempts":null,"backoff":5000000,"keep_done":0,"keep_dead":null},"group":null,"name":"rota.wake","delay":null,"run_at":null,"priority":2147483647,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":"{\"rota-wakes\":\"140 dag:0\"}"}');
 CREATE TABLE rota_checkpoints (
     job_id INTEGER NOT NULL,
     name TEXT NOT NULL,
@@ -121,6 +123,73 @@ INSERT INTO "rota_checkpoints" VALUES(12,'waiting',1,1800000000000000,'sleep:not
 INSERT INTO "rota_checkpoints" VALUES(13,'cancel',1,1800000000000000,'');
 INSERT INTO "rota_checkpoints" VALUES(13,'signal:paid',1,1800000000000000,'#late
 "2.50"');
+INSERT INTO "rota_checkpoints" VALUES(137,'inbox',12,1800000033000000,'chat');
+INSERT INTO "rota_checkpoints" VALUES(137,'version',12,1800000033000000,'2');
+INSERT INTO "rota_checkpoints" VALUES(137,'workflow',12,1800000033000000,'holds group');
+INSERT INTO "rota_checkpoints" VALUES(137,'~output:0',12,1800000033000000,'[1,["classified"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(137,'step:greet',12,1800000033000000,'#arguments 7ba6d6476463:call=
+"classified"');
+INSERT INTO "rota_checkpoints" VALUES(137,'deadline:sleep:idle',12,1800000033000000,'1802592033000000');
+INSERT INTO "rota_checkpoints" VALUES(137,'until:sleep:idle',12,1800000033000000,'signal:chat/0');
+INSERT INTO "rota_checkpoints" VALUES(138,'workflow',12,1800000033000000,'holds group');
+INSERT INTO "rota_checkpoints" VALUES(138,'~output:0',12,1800000033000000,'[1,["classified 1"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(138,'~output',12,1800000033000000,'000000001 000000001 000000030 000000000');
+INSERT INTO "rota_checkpoints" VALUES(138,'step:first',12,1800000033000000,'#arguments 6d733c7c684b:call=
+"classified 1"');
+INSERT INTO "rota_checkpoints" VALUES(138,'waiting',12,1800000033000000,'quota:tokens:acme');
+INSERT INTO "rota_checkpoints" VALUES(139,'workflow',12,1800000033000000,'holds group');
+INSERT INTO "rota_checkpoints" VALUES(139,'attempts:step:large',12,1800000033000000,'["first", 1, 2]');
+INSERT INTO "rota_checkpoints" VALUES(139,'~output:0',12,1800000033000000,'[1,["classified"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(139,'~output',12,1800000033000000,'000000001 000000001 000000028 000000000');
+INSERT INTO "rota_checkpoints" VALUES(140,'workflow',12,1800000033000000,'holds group');
+INSERT INTO "rota_checkpoints" VALUES(140,'graph:etl',12,1800000033000000,'{"fast": [], "slow": [], "both": ["fast", "slow"]}');
+INSERT INTO "rota_checkpoints" VALUES(140,'children:etl/fast',12,1800000033000000,'[[["studio", 149, 1]], [], "a0149c20ffa75c5c", ["join"]]');
+INSERT INTO "rota_checkpoints" VALUES(140,'children:etl/slow',12,1800000033000000,'[[["studio-slow", 151, 1]], [], "a0149c20ffa75c5c", ["join"]]');
+INSERT INTO "rota_checkpoints" VALUES(140,'waiting',12,1800000033000000,'dag:0');
+INSERT INTO "rota_checkpoints" VALUES(150,'~output:0',12,1800000033000000,'[1,["classified"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(150,'~output',12,1800000033000000,'000000001 000000001 000000028 000000000');
+INSERT INTO "rota_checkpoints" VALUES(140,'settled:etl/fast:0',12,1800000033000000,'');
+INSERT INTO "rota_checkpoints" VALUES(143,'workflow',12,1800000033000000,'holds group');
+INSERT INTO "rota_checkpoints" VALUES(143,'~output:0',12,1800000033000000,'[1,["classified research"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(143,'step:research',12,1800000033000000,'#arguments 06fcab0a6054:call=
+"classified research"');
+INSERT INTO "rota_checkpoints" VALUES(143,'~output:1',12,1800000033000000,'[1,["classified outline"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(143,'step:outline',12,1800000033000000,'#arguments 823e495e3e8d:call=
+"classified outline"');
+INSERT INTO "rota_checkpoints" VALUES(143,'~output:2',12,1800000033000000,'[1,["classified draft"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(143,'~output',12,1800000033000000,'000000003 000000001 000000107 000000000');
+INSERT INTO "rota_checkpoints" VALUES(143,'step:draft',12,1800000033000000,'#arguments c6ac6b27fd51:call=
+"classified draft"');
+INSERT INTO "rota_checkpoints" VALUES(144,'workflow',12,1800000033000000,'holds group');
+INSERT INTO "rota_checkpoints" VALUES(144,'~output:0',12,1800000033000000,'[1,["classified"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(144,'step:begin',12,1800000033000000,'#arguments 7ba6d6476463:call=
+"classified"');
+INSERT INTO "rota_checkpoints" VALUES(144,'~output:1',12,1800000033000000,'[1,[],[],"cut"]');
+INSERT INTO "rota_checkpoints" VALUES(144,'~output',12,1800000033000000,'000000002 000000001 016777216 000000000');
+INSERT INTO "rota_checkpoints" VALUES(137,'signal:chat/0',12,1800000033000000,'#arguments cea3878a334b240469d159ff840b6434
+"classified read"');
+INSERT INTO "rota_checkpoints" VALUES(158,'version',12,1800000033000000,'1');
+INSERT INTO "rota_checkpoints" VALUES(158,'step:research',12,1800000033000000,'#arguments 06fcab0a6054:call=
+"classified research"');
+INSERT INTO "rota_checkpoints" VALUES(158,'step:outline',12,1800000033000000,'#arguments 823e495e3e8d:call=
+"classified outline"');
+INSERT INTO "rota_checkpoints" VALUES(158,'inherited',12,1800000033000000,'["step:research", "step:outline"]');
+INSERT INTO "rota_checkpoints" VALUES(137,'sleep:idle',12,1800000033000000,'signal:chat/0');
+INSERT INTO "rota_checkpoints" VALUES(137,'deadline:signal:chat/0',12,1800000033000000,'1800000033000000');
+INSERT INTO "rota_checkpoints" VALUES(137,'attempts:step:turn 0',12,1800000033000000,'["first", 1, 1]');
+INSERT INTO "rota_checkpoints" VALUES(137,'~output:1',12,1800000033000000,'[2,["classified read"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(137,'~output',12,1800000033000000,'000000002 000000002 000000061 000000000');
+INSERT INTO "rota_checkpoints" VALUES(137,'step:turn 0',12,1800000033000000,'#arguments 3c2cf196c279:call=
+"classified read"');
+INSERT INTO "rota_checkpoints" VALUES(137,'deadline:signal:chat/1',12,1800000033000000,'1802592033000000');
+INSERT INTO "rota_checkpoints" VALUES(137,'waiting',12,1800000033000000,'signal:chat/1');
+INSERT INTO "rota_checkpoints" VALUES(158,'workflow',12,1800000033000000,'holds group');
+INSERT INTO "rota_checkpoints" VALUES(158,'~output:0',12,1800000033000000,'[1,["classified draft"],[]]');
+INSERT INTO "rota_checkpoints" VALUES(158,'~output',12,1800000033000000,'000000001 000000001 000000034 000000000');
+INSERT INTO "rota_checkpoints" VALUES(158,'step:draft',12,1800000033000000,'#arguments c6ac6b27fd51:call=
+"classified draft"');
+INSERT INTO "rota_checkpoints" VALUES(137,'signal:chat/1',12,1800000033000000,'#arguments 4129e2a8044a57ce7635fd6023661cd6
+"classified unread"');
 CREATE TABLE rota_finished_jobs (
     id INTEGER PRIMARY KEY,
     queue_id INTEGER NOT NULL,
@@ -172,6 +241,11 @@ INSERT INTO "rota_finished_jobs" VALUES(79,6,'dead',1800000033000000,18077760330
 INSERT INTO "rota_finished_jobs" VALUES(112,10,'done',1800000033000000,1802592033000000,NULL,NULL,0,1800000033000000,1800000033000000,NULL,1,0,300000000,1,5000000,2592000000000,NULL,111,NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'1',NULL);
 INSERT INTO "rota_finished_jobs" VALUES(113,10,'done',1800000033000000,1802592033000000,NULL,NULL,0,1800000033000000,1800000033000000,NULL,1,0,300000000,1,5000000,2592000000000,NULL,111,NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'2',NULL);
 INSERT INTO "rota_finished_jobs" VALUES(122,10,'dead',1800000033000000,NULL,'failed','no such part',0,1800000033000000,1800000033000000,NULL,1,0,300000000,1,5000000,2592000000000,NULL,120,NULL,NULL,NULL,NULL,NULL,NULL,'no such part','[{"attempt": 1, "at": 1800000033000000, "worker_id": "worker", "duration": 0, "error": "no such part"}]','6',NULL);
+INSERT INTO "rota_finished_jobs" VALUES(142,12,'done',1800000033000000,1802592033000000,NULL,NULL,0,1800000033000000,1800000033000000,NULL,1,0,300000000,3,5000000,2592000000000,NULL,NULL,'report','acme','backfill:d39c970c7b32c9ad3404df16:1577836800000000',1802592033000000,'{"rota-task":"report","rota-fire-time":"2020-01-01T00:00:00Z"}',NULL,NULL,NULL,'{"text":"classified"}','"classified 2020 09:00"');
+INSERT INTO "rota_finished_jobs" VALUES(143,12,'done',1800000033000000,1802592033000000,NULL,NULL,0,1800000033000000,1800000033000000,NULL,1,0,300000000,3,5000000,2592000000000,NULL,NULL,'article','acme',NULL,NULL,'{"rota-task":"article"}',NULL,NULL,NULL,'{"text":"classified"}','["classified research","classified outline","classified draft"]');
+INSERT INTO "rota_finished_jobs" VALUES(144,12,'done',1800000033000000,1802592033000000,NULL,NULL,0,1800000033000000,1800000033000000,NULL,1,0,300000000,3,5000000,2592000000000,NULL,NULL,'ramble','acme',NULL,NULL,'{"rota-task":"ramble"}',NULL,NULL,NULL,'{"text":"classified"}',NULL);
+INSERT INTO "rota_finished_jobs" VALUES(150,12,'done',1800000033000000,3376800033000000,NULL,NULL,0,1800000033000000,1800000033000000,NULL,1,0,300000000,3,5000000,1576800000000000,NULL,149,'join',NULL,NULL,NULL,'{"rota-parent":"0 140 studio","rota-task":"join"}',NULL,NULL,NULL,'{"parts":["classified"]}','"classified"');
+INSERT INTO "rota_finished_jobs" VALUES(158,12,'done',1800000033000000,1802592033000000,NULL,NULL,0,1800000033000000,1800000033000000,NULL,1,0,300000000,3,5000000,2592000000000,NULL,NULL,'article','acme',NULL,NULL,'{"rota-task":"article"}',NULL,NULL,NULL,'{"text":"classified"}','["classified research","classified outline","classified draft"]');
 CREATE TABLE rota_group_claims (
     group_id INTEGER NOT NULL,
     priority INTEGER NOT NULL,
@@ -185,6 +259,7 @@ INSERT INTO "rota_group_claims" VALUES(6,0,1800000033000000,92);
 INSERT INTO "rota_group_claims" VALUES(8,3,1800000033000000,101);
 INSERT INTO "rota_group_claims" VALUES(10,0,1800000033000000,109);
 INSERT INTO "rota_group_claims" VALUES(11,2,1800000033000000,110);
+INSERT INTO "rota_group_claims" VALUES(12,0,1800000033000000,160);
 CREATE TABLE rota_group_rates (
     queue_id INTEGER NOT NULL,
     group_name TEXT NOT NULL,
@@ -210,6 +285,7 @@ INSERT INTO "rota_groups" VALUES(8,7,'x',NULL);
 INSERT INTO "rota_groups" VALUES(9,7,'y',NULL);
 INSERT INTO "rota_groups" VALUES(10,9,'ada',0);
 INSERT INTO "rota_groups" VALUES(11,9,'bob',2);
+INSERT INTO "rota_groups" VALUES(12,12,'acme',NULL);
 CREATE TABLE rota_jobs (
     id INTEGER PRIMARY KEY,
     queue_id INTEGER NOT NULL,
@@ -314,6 +390,11 @@ INSERT INTO "rota_jobs" VALUES(121,10,'active',1800000333000000,0,NULL,NULL,NULL
 INSERT INTO "rota_jobs" VALUES(131,5,'ready',NULL,0,1800000033000000,131,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,NULL,NULL,'{"rota-fire-time":"2027-01-15T08:00:33Z","rota-schedule":"227abce609e3e21d"}',NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(134,11,'ready',NULL,0,1800000033000000,134,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,NULL,0,NULL,NULL,'no such customer','[{"attempt": 1, "at": 1800000033000000, "worker_id": "worker", "duration": 0, "error": "no such customer"}]');
 INSERT INTO "rota_jobs" VALUES(136,11,'ready',NULL,0,1800000033000000,136,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,NULL,NULL,NULL,'invoice',0,NULL,NULL,NULL,NULL);
+INSERT INTO "rota_jobs" VALUES(137,12,'delayed',1802592032999999,0,1802592033000000,NULL,12,0,1802592033000000,NULL,1800000033000000,NULL,0,NULL,1802592033000000,1800000033000000,NULL,0,2,300000000,3,5000000,2592000000000,NULL,NULL,'agent',NULL,NULL,'{"rota-inbox":"chat","rota-task":"agent"}',NULL,NULL,NULL);
+INSERT INTO "rota_jobs" VALUES(138,12,'delayed',1800003632999999,0,1800003633000000,NULL,12,0,1800003633000000,NULL,1800000033000000,NULL,0,NULL,1800003633000000,1800000033000000,NULL,0,1,300000000,3,5000000,2592000000000,NULL,NULL,'spender',NULL,NULL,'{"rota-task":"spender"}',NULL,NULL,NULL);
+INSERT INTO "rota_jobs" VALUES(139,12,'delayed',1802592032999999,0,1802592033000000,NULL,12,0,1802592033000000,NULL,1800000033000000,NULL,0,NULL,1802592033000000,1800000033000000,NULL,1,0,300000000,3,5000000,2592000000000,NULL,NULL,'fall_back',NULL,NULL,'{"rota-task":"fall_back"}',NULL,'Retry(''retry'')','[{"attempt": 1, "at": 1800000033000000, "worker_id": "worker", "duration": 0, "error": "Retry(''retry'')"}]');
+INSERT INTO "rota_jobs" VALUES(140,12,'delayed',1800003632999999,0,1800003633000000,NULL,12,0,1800003633000000,NULL,1800000033000000,NULL,0,NULL,1800003633000000,1800000033000000,NULL,0,1,300000000,3,5000000,2592000000000,NULL,NULL,'pipeline',NULL,NULL,'{"rota-task":"pipeline"}',NULL,NULL,NULL);
+INSERT INTO "rota_jobs" VALUES(152,13,'ready',NULL,0,1800000033000000,152,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,1576800000000000,NULL,151,'join',NULL,NULL,'{"rota-parent":"0 140 studio","rota-task":"join"}',NULL,NULL,NULL);
 CREATE TABLE rota_key_holders (
     queue_id INTEGER NOT NULL,
     unique_key TEXT NOT NULL,
@@ -326,6 +407,7 @@ INSERT INTO "rota_key_holders" VALUES(3,'514c5805e701b2230015ebbe276060a3',47,'b
 INSERT INTO "rota_key_holders" VALUES(3,'5c11fe842bfc3df5fff191750fd27e7a',48,'bf3d6408e81c5a311f670c9cad946802','207e03147c42bbcfede1f98159ba1335');
 INSERT INTO "rota_key_holders" VALUES(4,'00000000000000000000000000000001',49,'shop.charge',NULL);
 INSERT INTO "rota_key_holders" VALUES(4,'00000000000000000000000000000002',50,'shop.charge','delayed');
+INSERT INTO "rota_key_holders" VALUES(12,'backfill:d39c970c7b32c9ad3404df16:1577836800000000',142,'report','acme');
 CREATE TABLE rota_limit_slots (
     limit_id INTEGER NOT NULL,
     job_id INTEGER NOT NULL,
@@ -344,12 +426,13 @@ CREATE TABLE rota_limits (
 INSERT INTO "rota_limits" VALUES(1,'shared:api',2,'100/m',1800000033500000,0);
 INSERT INTO "rota_limits" VALUES(2,'own:7',5,NULL,0,0);
 INSERT INTO "rota_limits" VALUES(3,'group:7:x',3,'10/s',0,0);
+INSERT INTO "rota_limits" VALUES(4,'shared:tokens:acme',NULL,'1/d',1800864033000000,777600000000);
 CREATE TABLE rota_meta (
     schema_version INTEGER NOT NULL,
     last_id INTEGER NOT NULL,  -- one sequence for job IDs, batch IDs and lease tokens
     is_incomplete INTEGER NOT NULL  -- a dump is being loaded
 , migrated_to INTEGER NOT NULL DEFAULT 1);
-INSERT INTO "rota_meta" VALUES(3,136,0,4);
+INSERT INTO "rota_meta" VALUES(3,160,0,4);
 CREATE TABLE rota_notifications (
     id INTEGER PRIMARY KEY AUTOINCREMENT,
     channel TEXT NOT NULL,
@@ -373,6 +456,7 @@ INSERT INTO "rota_pauses" VALUES(3,'schedule c15c2e281ec790d7 manual',1800000033
 INSERT INTO "rota_pauses" VALUES(6,'b',1800000033000000,NULL,'job 79 died: the step is wrong');
 INSERT INTO "rota_pauses" VALUES(6,'d',1800000033000000,1800007200000000,'asked by a customer');
 INSERT INTO "rota_pauses" VALUES(8,'',1800000033000000,1800003600000000,'until the release');
+INSERT INTO "rota_pauses" VALUES(13,'',1800000033000000,NULL,'holds up a node');
 CREATE TABLE rota_payloads (
     job_id INTEGER PRIMARY KEY,
     payload TEXT NOT NULL
@@ -436,6 +520,11 @@ INSERT INTO "rota_payloads" VALUES(121,'5');
 INSERT INTO "rota_payloads" VALUES(131,'"digest"');
 INSERT INTO "rota_payloads" VALUES(134,'"first"');
 INSERT INTO "rota_payloads" VALUES(136,'"second"');
+INSERT INTO "rota_payloads" VALUES(137,'{"greeting":"classified"}');
+INSERT INTO "rota_payloads" VALUES(138,'{"text":"classified"}');
+INSERT INTO "rota_payloads" VALUES(139,'{"text":"classified"}');
+INSERT INTO "rota_payloads" VALUES(140,'{"text":"classified"}');
+INSERT INTO "rota_payloads" VALUES(152,'{"parts":["slow"]}');
 CREATE TABLE rota_queues (
     id INTEGER PRIMARY KEY,
     name TEXT NOT NULL UNIQUE,
@@ -452,6 +541,8 @@ INSERT INTO "rota_queues" VALUES(8,'paused','{}');
 INSERT INTO "rota_queues" VALUES(9,'events','{"max_attempts": 2, "on_dead": "pause", "transport": true}');
 INSERT INTO "rota_queues" VALUES(10,'parts','{}');
 INSERT INTO "rota_queues" VALUES(11,'invoices','{}');
+INSERT INTO "rota_queues" VALUES(12,'studio','{}');
+INSERT INTO "rota_queues" VALUES(13,'studio-slow','{}');
 CREATE TABLE rota_ready_samples (
     resolution TEXT NOT NULL,
     at INTEGER NOT NULL,
@@ -481,6 +572,7 @@ CREATE TABLE rota_schedules (
 INSERT INTO "rota_schedules" VALUES('digest',132,'mails','{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}',0,1800000033000000,1800252000000000,NULL,NULL,NULL,131);
 INSERT INTO "rota_schedules" VALUES('poll',129,'mails','{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}',0,1800000033000000,1800003633000000,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_schedules" VALUES('report',133,'mails','{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}',0,1800000033000000,1801440000000000,1800000033000000,'the printer is out of paper',NULL,NULL);
+INSERT INTO "rota_schedules" VALUES('yearly',141,'studio','{"when": "@yearly", "job": {"payload": "{\"text\":\"classified\"}", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": "acme", "name": "report", "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": "{\"rota-task\":\"report\"}"}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 0}',0,1800000033000000,1830297600000000,NULL,NULL,NULL,NULL);
 CREATE TABLE rota_task_metrics (
     resolution TEXT NOT NULL,  -- "minute", "hour" or "day"
     at INTEGER NOT NULL,
@@ -511,6 +603,7 @@ INSERT INTO "rota_unique_keys" VALUES(4,'00000000000000000000000000000002',50,18
 INSERT INTO "rota_unique_keys" VALUES(5,'once',76,NULL,1800000033000000);
 INSERT INTO "rota_unique_keys" VALUES(5,'retried',65,1800086431000000,1800086431000000);
 INSERT INTO "rota_unique_keys" VALUES(11,'invoice',136,0,1800000033000000);
+INSERT INTO "rota_unique_keys" VALUES(12,'backfill:d39c970c7b32c9ad3404df16:1577836800000000',142,1802592033000000,1802592033000000);
 CREATE TABLE rota_workers (
     id TEXT PRIMARY KEY,
     started_at INTEGER NOT NULL,
