@@ -68,6 +68,8 @@ def is_break(breakage: griffe.Breakage, documented: set[str]) -> bool:
         return any(base.canonical_name in documented or not base.canonical_path.startswith("rota.") for base in lost)
     if breakage.obj.name == "__new__" and breakage.kind is griffe.BreakageKind.OBJECT_REMOVED:
         return False  # Every class inherits one.
+    if breakage.obj.path.endswith(".Testing.__init__"):
+        return False  # It takes an app's internals, so only `App.testing` can call it.
     if breakage.obj.name in ("__exit__", "__aexit__"):  # Only Python calls these, with three positional arguments.
         return breakage.kind is griffe.BreakageKind.OBJECT_REMOVED
     return breakage.kind not in IGNORED and breakage.obj.name != "__getattr__"  # Rota's only reword an error.
