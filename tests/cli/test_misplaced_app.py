@@ -20,7 +20,6 @@ def shop(shell: Shell) -> None:
         ("workers", "shop:app"),
         ("audit", "shop.py"),
         ("migrate", "shop"),
-        ("workflows", "shop"),
         ("batches", "shop"),
         ("batches list", "shop"),
         ("schedules", "shop"),

@@ -57,7 +57,8 @@ READS = [
 OTHER_READS = ["doctor", "copy --to sqlite:///copy.db?durability=normal"]
 NOT_READS = {"worker", "web", "demo", "enqueue", "signal", "sweep", "migrate", "import", "completion"} | {
     "batches cancel",
-    *(f"schedules {verb}" for verb in ("run", "pause", "resume", "delete")),
+    "rerun",
+    *(f"schedules {verb}" for verb in ("run", "backfill", "pause", "resume", "delete")),
 }
 PAGES = [
     *(path for path in GET_ROUTES if not re.search("{|detail|groups|redrive|search", path)),

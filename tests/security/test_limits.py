@@ -8,6 +8,7 @@ from __future__ import annotations
 import itertools
 import signal
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from typing import Any
 
 import psycopg
@@ -160,13 +161,16 @@ def test_stored_error_is_truncated(store: rota.Store) -> None:
     assert [len(job.last_error.encode()) for job in queue.dead_letters()] == [65_536, 65_536]
 
 
-@pytest.mark.parametrize(("size", "state"), [(MIB, "done"), (MIB + 1, "dead")])
-def test_stream(store: rota.Store, size: int, state: str) -> None:
+@pytest.mark.long
+@pytest.mark.parametrize(("size", "is_cut"), [(16 * MIB, False), (16 * MIB + 1, True)])
+def test_stream(store: rota.Store, size: int, is_cut: bool) -> None:
     app = rota.App(store)
     talk = app.task(lambda: rota.current_job().emit("x" * (size - 18)), name="talk", max_attempts=1, keep_done=60)
     result = talk.enqueue()
-    app.drain(raises=False)
-    assert result.record().state == state
+    app.drain()
+    assert result.record().state == "done"
+    with pytest.raises(rota.StreamTruncated) if is_cut else nullcontext():
+        assert [len(entry.value) for entry in result.stream()] == [size - 18]
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from rota.model.rows import CheckpointRow, JobRow
 
 # These describe the old job's runs and batches, rather than the outcomes of its steps.
 _NOT_INHERITED = ("settled:", "redriven:", "attempts:", "caught:", "lost:")
+_JOB_WIDE = checkpoints.INBOX, checkpoints.CUSTOM_CODEC
 
 
 class Inheritance(NamedTuple):
@@ -58,9 +59,7 @@ def _copy(stored: Stored, kept: list[str]) -> dict[str, str]:
     rows = [row for row in stored.values() if owner_of(row.name) in positions]
     rows = sorted(rows, key=lambda row: positions[owner_of(row.name)])
     values = {checkpoints.STARTED: checkpoints.ADDRESSED}
-    values |= {
-        name: row.value for name, row in stored.items() if name == checkpoints.INBOX or name.startswith("graph:")
-    }
+    values |= {name: row.value for name, row in stored.items() if name in _JOB_WIDE or name.startswith("graph:")}
     # The copies are only right for the path that the old job took. Without any, the new job takes the present one.
     if not all(row.name.startswith("signal:") for row in rows):
         values[checkpoints.VERSION] = stored[checkpoints.VERSION].value if checkpoints.VERSION in stored else "1"

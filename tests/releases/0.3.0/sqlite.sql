@@ -136,7 +136,7 @@ INSERT INTO "rota_checkpoints" VALUES(138,'~output:0',12,1800000033000000,'[1,["
 INSERT INTO "rota_checkpoints" VALUES(138,'~output',12,1800000033000000,'000000001 000000001 000000030 000000000');
 INSERT INTO "rota_checkpoints" VALUES(138,'step:first',12,1800000033000000,'#arguments 6d733c7c684b:call=
 "classified 1"');
-INSERT INTO "rota_checkpoints" VALUES(138,'waiting',12,1800000033000000,'quota:tokens:acme');
+INSERT INTO "rota_checkpoints" VALUES(138,'waiting',12,1800000033000000,'quota:1:tokens:acme');
 INSERT INTO "rota_checkpoints" VALUES(139,'workflow',12,1800000033000000,'holds group');
 INSERT INTO "rota_checkpoints" VALUES(139,'attempts:step:large',12,1800000033000000,'["first", 1, 2]');
 INSERT INTO "rota_checkpoints" VALUES(139,'~output:0',12,1800000033000000,'[1,["classified"],[]]');

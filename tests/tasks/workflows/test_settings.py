@@ -121,3 +121,20 @@ def test_a_dag_in_a_partitioned_queue_starts_nothing(clustered: rota.App) -> Non
 
     assert "partition" in studio.results(studio.pipeline)[0].record().last_error
     assert studio.results(studio.join) == []
+
+
+@pytest.mark.long
+def test_a_dag_with_a_later_node_in_a_partitioned_queue_starts_nothing(clustered: rota.App) -> None:
+    clustered.queue("wide", partitions=8)
+    calls = []
+    node = clustered.task(lambda: calls.append("node"), name="node")
+
+    @clustered.task
+    def parent() -> None:
+        rota.current_job().dag("etl", {"a": node.item(), "b": node.using(queue="wide").item()}, after={"b": ["a"]})
+
+    result = parent.enqueue()
+    clustered.drain(raises=False)
+
+    assert "cannot use the partitioned queue 'wide'" in result.record().last_error
+    assert calls == []

@@ -318,7 +318,27 @@ def test_mistakes_are_refused_before_the_call(app: rota.App, place: str, options
 
 
 def waits_for(app: rota.App, result: rota.Result[Any]) -> str | None:
-    return app.store.queue().context.engine.checkpoint_values(result.id, ["waiting"])[0]
+    return app.store.queue().explain(result.id).quota
+
+
+def test_a_snooze_after_the_wait_is_not_blamed_on_the_quota(app: rota.App, clock: ManualClock) -> None:
+    app.store.set_limit("tokens", rate="1/m burst 1")
+
+    def throttled() -> None:
+        raise rota.Snooze(600)
+
+    @app.task
+    def ask() -> None:
+        with rota.current_job().step_options(spend={"tokens": 2}):
+            rota.current_job().step("first", lambda: None)
+            rota.current_job().step("second", throttled)
+
+    result = ask.enqueue()
+    app.drain()
+    assert waits_for(app, result) == "tokens"
+    clock.advance(120)
+
+    assert (app.drain(), waits_for(app, result)) == (1, None)
 
 
 def test_a_tenants_debt_delays_only_its_own_jobs(app: rota.App, clock: ManualClock) -> None:
@@ -343,7 +363,7 @@ def test_a_tenants_debt_delays_only_its_own_jobs(app: rota.App, clock: ManualClo
     _, waiting, cancelled = (agent.using(group="free").enqueue(3000) for _ in range(3))
     agent.using(group="paid").enqueue()
     app.drain()
-    assert (sorted(calls), waits_for(app, waiting), waiting.record().attempts) == (["free", "paid"], "quota:free", 0)
+    assert (sorted(calls), waits_for(app, waiting), waiting.record().attempts) == (["free", "paid"], "free", 0)
 
     cancelled.cancel()
     run(app, clock, seconds=179)
@@ -365,7 +385,7 @@ def test_all_limits_are_charged_or_none_and_a_new_rate_applies_within_the_hour(
 
     result = start(app, "step", lambda: None, {"spend": dict([("shared", 5), ("tenant", 5)][::order])})
     app.drain()
-    assert (waits_for(app, result), engine.spend("shared", 0, False, True)) == ("quota:tenant", 0)
+    assert (waits_for(app, result), engine.spend("shared", 0, False, True)) == ("tenant", 0)
 
     app.store.set_limit("tenant", rate="10/s")
     clock.advance(3599.999999)
@@ -394,5 +414,5 @@ def test_a_parallel_step_waits_but_its_siblings_error_counts(app: rota.App, fail
     result = flow.enqueue()
     app.drain(raises=False)
 
-    expected = (1, None) if fails else (0, "quota:tokens")
+    expected = (1, None) if fails else (0, "tokens")
     assert (len(calls), result.record().attempts, waits_for(app, result)) == (1, *expected)

@@ -58,7 +58,7 @@ async def _add_progress(context: BoundQueue, state: ExplainInput) -> tuple[Expla
     started, version, opened = await runtime.call(context.session.engine, read, job.id, names)
     state = state._replace(version=int(version) if version else None, inbox=timelines.inbox_of(job, opened))
     # Checkpoints can be large, and a list explains many jobs, so read them all only if there is more to tell.
-    has_more = state.inbox or wait.startswith(("dag:", "quota:"))
+    has_more = state.inbox or wait.startswith("dag:")
     if not (has_more or (started is not None and await workflows.load(context, job.id, "attempts:"))):
         return state, ()
     stored = await workflows.load(context, job.id)
@@ -67,10 +67,6 @@ async def _add_progress(context: BoundQueue, state: ExplainInput) -> tuple[Expla
     if wait.startswith("dag:"):
         state = state._replace(wait_nodes=await _unfinished_nodes(context, stored))
     past = history.History(stored)
-    if state.wait and wait.startswith("quota:"):  # No checkpoint ends this wait, but any later progress shows its end.
-        since = state.wait.at
-        if any(stored[name].at > since and not past.is_sent(name) for name in past.events):
-            state = state._replace(wait=None)
     counted = timelines.add_attempts([], stored, is_dead=job.state == "dead")
     return state, tuple(step for step in counted if past.is_open(f"{step.kind}:{step.name}"))
 

@@ -59,7 +59,7 @@ def _add_progress(context: BoundQueue, state: ExplainInput) -> tuple[ExplainInpu
     started, version, opened = runtime.call(context.session.engine, read, job.id, names)
     state = state._replace(version=int(version) if version else None, inbox=timelines.inbox_of(job, opened))
     # Checkpoints can be large, and a list explains many jobs, so read them all only if there is more to tell.
-    has_more = state.inbox or wait.startswith(("dag:", "quota:"))
+    has_more = state.inbox or wait.startswith("dag:")
     if not (has_more or (started is not None and workflows.load(context, job.id, "attempts:"))):
         return state, ()
     stored = workflows.load(context, job.id)
@@ -68,10 +68,6 @@ def _add_progress(context: BoundQueue, state: ExplainInput) -> tuple[ExplainInpu
     if wait.startswith("dag:"):
         state = state._replace(wait_nodes=_unfinished_nodes(context, stored))
     past = history.History(stored)
-    if state.wait and wait.startswith("quota:"):  # No checkpoint ends this wait, but any later progress shows its end.
-        since = state.wait.at
-        if any(stored[name].at > since and not past.is_sent(name) for name in past.events):
-            state = state._replace(wait=None)
     counted = timelines.add_attempts([], stored, is_dead=job.state == "dead")
     return state, tuple(step for step in counted if past.is_open(f"{step.kind}:{step.name}"))
 
