@@ -48,10 +48,13 @@ def inherit(job: JobRow, history: History, name: str) -> Inheritance:
 
 
 def _later_signals(history: History, first: str) -> list[str]:
-    """Return the signals and messages that were sent or received after a key began."""
+    """Return the signals and messages that were received after a key, or never received but sent after it began."""
+    if not history.has_place(first):
+        return []
     began = min(row.at for row in history.stored.values() if owner_of(row.name) == first)
-    later = set(history.keys[history.keys.index(first) + 1 :])
-    return [key for key in history.keys if history.is_sent(key) and (key in later or history.stored[key].at > began)]
+    index = history.keys.index(first)
+    unplaced = [key for key in history.keys[:index] if not history.has_place(key) and history.stored[key].at > began]
+    return [*unplaced, *filter(history.is_sent, history.keys[index + 1 :])]
 
 
 def _copy(stored: Stored, kept: list[str]) -> dict[str, str]:

@@ -114,6 +114,27 @@ def test_a_signal_is_kept_only_if_it_was_received_before_the_step(app, call, is_
     assert rerun(app, article, first, name).record().state == state
 
 
+def test_a_rerun_from_a_signal_that_was_sent_early_keeps_the_work_before_its_wait(app, call):
+    paid = rota.Signal("paid", bool)
+
+    @app.task
+    def order() -> None:
+        job = current_job()
+        job.receive(paid, timeout=HOUR)
+        job.step("charge", call, "charge")
+        job.receive(approved, timeout=HOUR)
+        job.step("ship", call, "ship")
+
+    first = order.enqueue()
+    first.send(approved, True), first.send(paid, True)
+    app.drain()
+    second = rerun(app, order, first, "approved")
+
+    assert (second.send(paid, True), second.send(approved, True)) == (False, True)
+    app.drain()
+    assert call == ["charge", "ship", "ship"]
+
+
 def test_a_signal_that_was_never_received_is_a_doubt(app, call):
     task = app.task(lambda: current_job().step("draft", call, "draft"), name="article")
     first = task.enqueue()

@@ -30,6 +30,8 @@ class RerunWorkflow(Action):
             f"The new job keeps {describe(inheritance.kept) or 'nothing'}.",
             f"It repeats {', '.join(map(label, inheritance.repeated))}. Their earlier effects are not undone.",
         ]
+        if any(key.startswith("signal:") for key in inheritance.repeated):
+            notes.append("Those signals and messages are not copied, so the new job waits for new ones.")
         summary = f"run job {self.job_id} again from {describe(inheritance.repeated[:1])}, as a new job"
         return Plan(summary=summary, notes=notes, doubts=list(inheritance.doubts))
 
