@@ -78,9 +78,21 @@ def test_a_repeat_adds_only_what_is_missing_for_thirty_days(app, jobs, report):
     assert len(schedules.backfill("daily", start + DAY, start + 2 * DAY)) == 1
 
 
-def test_a_run_that_is_still_due_is_not_repeated(app, jobs, report):
+def test_runs_do_not_expire_while_they_wait_their_turn(app, jobs, report, runs):
+    app.store.schedules.put("daily", "0 0 * * *", report.using(expires=30).item())
+    app.store.schedules.backfill("daily", NOW - 2 * DAY, NOW)
+    jobs.clock.advance(60)
+    app.drain()
+
+    assert len(runs) == 2
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_run_that_is_still_due_is_not_repeated(app, jobs, report, is_paused):
     app.store.schedules.put("daily", "0 0 * * *", report.item())
     jobs.clock.advance(DAY)
+    if is_paused:
+        app.store.schedules.pause("daily")
 
     with pytest.raises(ValueError, match=r"at 2026-04-11T00:00:00.* is still due"):
         app.store.schedules.backfill("daily", NOW - DAY, NOW + DAY)

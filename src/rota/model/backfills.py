@@ -31,13 +31,16 @@ def plan(now: int, row: ScheduleRow, start: int, end: int, key: str, *, allow_ov
     if (spec.overlap == "skip" or spec.job.unique_key is not None) and not allow_overlap:
         raise ValueError(f"the runs of {row.name!r} must not overlap, but a backfill's would: pass allow_overlap=True")
     times = _fire_times(row, spec, start, min(end, now))
-    if times and row.paused_at is None and row.next_at <= times[-1]:
+    # Resuming a schedule keeps the runs that were due when it was paused.
+    due_until, fix = (now, "start a worker") if row.paused_at is None else (row.paused_at, "resume the schedule")
+    if due := [time for time in times if row.next_at <= time <= due_until]:
         raise ValueError(
-            f"the run of {row.name!r} at {cron.format_fire_time(row.next_at)} is still due, and could run twice: start "
-            "a worker first, or end the range there"
+            f"the run of {row.name!r} at {cron.format_fire_time(due[0])} is still due, and could run twice: {fix} "
+            "first, or end the range there"
         )
     prefix = "backfill:" + blake2b(json.dumps([row.name, key]).encode(), digest_size=12).hexdigest()
-    template = spec.job._replace(unique_for=KEY_RETENTION, on_conflict="return")
+    # An expiry is meant for one run that is late. Here all are late, and most would expire while they wait their turn.
+    template = spec.job._replace(expires=None, unique_for=KEY_RETENTION, on_conflict="return")
     # These jobs lack the header that names the schedule, so their successes do not hide that its regular runs fail.
     headers = decode_headers(template.headers)
     return [
