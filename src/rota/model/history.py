@@ -93,7 +93,7 @@ class History:
         return {keys[node]: [keys[other] for other in others] for node, others in needs.items()}
 
     def messages(self) -> list[str]:
-        """Return the keys of the messages that the job's inbox has accepted, in order. The first stores its name."""
+        """Return the keys of the messages that the job's inbox has accepted, in order."""
         inbox = self.stored.get(checkpoints.INBOX)
         if inbox is None:
             return []

@@ -41,7 +41,7 @@ def is_due_before(run: Run, key: str) -> bool:
 
 
 async def mark_if_cleanup(run: Run, key: str) -> None:
-    """Mark a step or loop that has returned, if it may be a cleanup. The mark before its call may have been skipped."""
+    """Mark work that may be a cleanup. A step needs this once it has returned, if its first mark was skipped."""
     if run.start.may_be_cleanup:
         await mark(run, key)
 
