@@ -7,6 +7,7 @@ import re
 import shlex
 import sys
 from collections.abc import Iterable
+from functools import cache
 from importlib import metadata
 from pathlib import Path
 
@@ -15,6 +16,8 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from .programs import EXAMPLES
+
+packages_distributions = cache(metadata.packages_distributions)  # It reads every installed package's file list.
 
 
 def installed_by(requirements: Iterable[str]) -> set[str]:
@@ -48,7 +51,7 @@ def test_the_install_line_covers_the_imports(readme: Path) -> None:
     (line,) = re.findall(r"^pip install (.+)$", readme.read_text(encoding="utf-8"), re.MULTILINE)
     installed = installed_by(shlex.split(line.replace("../..", "rota-queue")))
     # An editable install does not list its modules.
-    providers = {**metadata.packages_distributions(), "rota": ["rota-queue"]}
+    providers = {**packages_distributions(), "rota": ["rota-queue"]}
 
     missing = {
         module

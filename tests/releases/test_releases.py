@@ -90,7 +90,9 @@ def assert_same(release: str, old_url: str, new_url: str, *, fill_old: Fill | No
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize(
+    "release", [pytest.param(name, marks=[pytest.mark.long] if "dev" in name else []) for name in RELEASES]
+)
 def test_snapshot_behaves_like_a_new_store(release: str, engine: str, old_url: str, url: str) -> None:
     new_url = f"{url}&prefix=new" if engine == "valkey" else url
 

@@ -223,7 +223,7 @@ def test_a_view_can_signal_a_workflow_and_then_show_it(
 ) -> None:
     @site.app.task
     def order() -> bool:
-        return rota.current_job().receive(APPROVAL)
+        return rota.current_job().receive(APPROVAL, timeout=3600)
 
     queue, result = site.store.queue(), order.enqueue()
     site.drain()
