@@ -60,7 +60,7 @@ def _describe_option(option: click.Option, context: click.Context) -> tuple[str,
     if "|" in metavar:  # Markdown dialects disagree on how to escape a pipe in a table.
         description += f" One of {', '.join(f'`{choice}`' for choice in metavar.strip('[]').split('|'))}."
         metavar = "VALUE"
-    if type(option.default) in (str, int):
+    if type(option.default) in (str, int) and option.default != "":
         description += f" Default: `{option.default}`."
     return f"`{f'{names} {metavar}'.strip()}`", description
 

@@ -37,10 +37,14 @@ def deliver(customer: str, message: Message) -> None:
     One transaction does both and acks this job, so a crash cannot deliver the message to a second conversation.
     """
     with app.store.transaction() as tx:
-        conversation = converse.using(group=customer, unique_key=f"conversation-{customer}", tx=tx).enqueue()
+        conversation = converse.using(group=customer, unique_key=conversation_key(customer), tx=tx).enqueue()
         if not conversation.send(messages, message, key=message.id, tx=tx):
             raise rota.Snooze(1)  # That conversation has closed its inbox, and is about to free its key.
         rota.current_job().ack(tx=tx)
+
+
+def conversation_key(customer: str) -> str:
+    return f"conversation-{customer}"
 
 
 @app.task(queue="conversations", inbox=messages, keep_done=86_400)

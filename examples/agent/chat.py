@@ -5,7 +5,7 @@ import uuid
 from collections.abc import Iterator
 from contextlib import closing, suppress
 
-from agent import Message, app, converse, deliver
+from agent import Message, app, conversation_key, converse, deliver
 
 import rota
 
@@ -18,7 +18,7 @@ def send(customer: str, text: str) -> Iterator[dict[str, str] | None]:
     delivery = deliver.using(group=customer).enqueue(customer, message)
     while not is_delivered(delivery):
         yield None
-    (job,) = app.store.queue("conversations").jobs(group=customer, newest_first=True, limit=1)
+    (job,) = app.store.queue("conversations").jobs(key=conversation_key(customer), newest_first=True, limit=1)
     conversation, last_id = converse.get_result(job.id), None
     while True:
         try:
@@ -56,4 +56,7 @@ if __name__ == "__main__":
     if len(sys.argv) != 3:
         sys.exit(__doc__)
     with closing(app):
-        main(*sys.argv[1:])
+        try:
+            main(*sys.argv[1:])
+        except rota.JobDead as error:
+            sys.exit(f"The conversation has failed: {error.message}")

@@ -53,7 +53,7 @@ def test_no_command_leaves_a_gap_or_an_unreadable_message(cli: Cli, store: rota.
         (["chat", '"x"', "--early"], "leave out --early"),
         (["chat", '"x"', "--key", ""], "key"),
         (["other", '"x"', "--key", "k"], "only to a message"),
-        (["other", '"x"'], "waiting for the signal 'chat'"),
+        (["other", '"x"'], "waiting for a message in 'chat'"),
     ]:
         assert problem in cli("signal", str(result.id), *args).err
     assert store.queue("default").steps(result.id) == before
