@@ -18,7 +18,8 @@ def send(customer: str, text: str) -> Iterator[dict[str, str] | None]:
     delivery = deliver.using(group=customer).enqueue(customer, message)
     while not is_delivered(delivery):
         yield None
-    (job,) = app.store.queue("conversations").jobs(key=conversation_key(customer), newest_first=True, limit=1)
+    has_key = rota.JobFilter(key=conversation_key(customer))
+    (job,) = app.store.queue("conversations").jobs(where=has_key, newest_first=True, limit=1)
     conversation, last_id = converse.get_result(job.id), None
     while True:
         try:
