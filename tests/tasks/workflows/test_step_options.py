@@ -283,7 +283,8 @@ def test_a_block_does_not_cover_another_asyncio_task(app: rota.App) -> None:
         other.cancel()
 
     flow.enqueue()
-    app.drain()
+    assert app.drain() == 1
+    assert not app.store.queue().jobs("pending")
 
 
 @MEMORY

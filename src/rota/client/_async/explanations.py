@@ -59,7 +59,7 @@ async def _add_progress(context: BoundQueue, state: ExplainInput) -> tuple[Expla
     state = state._replace(version=int(version) if version else None, inbox=timelines.inbox_of(job, opened))
     # Checkpoints can be large, and a list explains many jobs, so read them all only if there is more to tell.
     has_more = state.inbox or wait.startswith("dag:")
-    if not (has_more or (started is not None and await workflows.load(context, job.id, "attempts:"))):
+    if not (has_more or (started is not None and await workflows.load(context, job.id, checkpoints.ATTEMPTS_PREFIX))):
         return state, ()
     stored = await workflows.load(context, job.id)
     if state.inbox:

@@ -104,9 +104,9 @@ async def _using(queue: BoundQueue, jobs: list[JobRow], features: Collection[Fea
         opened = await _values(queue, jobs, checkpoints.INBOX)
         ids.update(job.id for job in jobs if timelines.inbox_of(job, opened.get(job.id)))
     if "step-options" in features:
-        ids.update(await _values(queue, jobs, "attempts:"))
+        ids.update(await _values(queue, jobs, checkpoints.ATTEMPTS_PREFIX))
         waits = await _values(queue, jobs, rules.WAITING_CHECKPOINT)
-        ids.update(job_id for job_id, value in waits.items() if value.startswith("quota:"))
+        ids.update(job_id for job_id, value in waits.items() if checkpoints.awaited_quota(value))
     return [job for job in jobs if job.id in ids]
 
 
