@@ -34,7 +34,7 @@ def test_a_message_is_unread_until_the_job_has_gone_on(cli: Cli, store: rota.Sto
     names = [step["name"] for step in cli.ok("show", job, "--json").json["steps"]]
     assert names == ["2", "chat/0", "turn 0", "chat/1", "turn 1", "chat/2"]
 
-    assert "closes the inbox 'chat' for good" in cli.ok("signal", job, "chat/2").out
+    assert "closes the inbox 'chat' permanently" in cli.ok("signal", job, "chat/2").out
     assert "is closed" in cli("signal", job, "chat", '"late"').err
     app.drain()
     assert result.get(0) == ["one", "two"]
@@ -49,7 +49,7 @@ def test_no_command_leaves_a_gap_or_an_unreadable_message(cli: Cli, store: rota.
         (["chat/3", '"x"', "--early"], "numbers its messages"),
         (["chat/0", '"x"'], "numbers its messages"),
         (["chat", "null"], "cannot be null"),
-        (["chat"], "close the inbox for good with"),
+        (["chat"], "close the inbox permanently with"),
         (["chat", '"x"', "--early"], "leave out --early"),
         (["chat", '"x"', "--key", ""], "key"),
         (["other", '"x"', "--key", "k"], "only to a message"),

@@ -1,4 +1,4 @@
-"""Full streams, and readers that cannot wait for ever. Contract: O1, O3."""
+"""Full streams, and readers that cannot wait indefinitely. Contract: O1, O3."""
 
 from __future__ import annotations
 

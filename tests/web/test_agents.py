@@ -25,7 +25,7 @@ def test_a_form_sends_one_message_however_often_it_is_submitted(client: Client, 
         assert text in client.text(url)
     app.drain()
     closing = client.get(client.link(url, "Close inbox"))
-    assert "for good" in closing.text
+    assert "permanently" in closing.text
     client.save(closing)
     assert client.link(url, "Send message") is None
     app.drain()
