@@ -185,6 +185,10 @@ def test_importing_the_app_in_the_projects_init_works_or_explains_itself(tmp_pat
 
 SQLITE_PROJECT = {
     "settings.py": """
+import multiprocessing
+
+# With any other start method, Django's processes copy their clones into memory, so Rota would never open the files.
+multiprocessing.set_start_method("fork", force=True)
 # Rota comes first, so that permissions are created after its signal handlers have run.
 INSTALLED_APPS = ["rota.contrib.django", "django.contrib.contenttypes", "django.contrib.auth", "shop"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db", "TEST": {"NAME": "test.db"}}}
