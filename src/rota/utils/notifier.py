@@ -27,7 +27,9 @@ def channel_address(channel: str) -> str:
 
 
 WORKERS = "w:"
-"""The address that signals maintenance work, such as a new schedule or batch."""
+"""The address that signals maintenance work, such as a new schedule."""
+BATCHES = "b:"
+"""The address that signals a new batch. Every gather starts one, so workers must not treat each as work."""
 
 
 class Waiter(Protocol):

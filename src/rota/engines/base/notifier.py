@@ -9,7 +9,7 @@ from hashlib import blake2b
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.listener import Listener, Subscriber
 from rota.utils import forks
-from rota.utils.notifier import WORKERS, ChannelQueue, Notifier, Waiter
+from rota.utils.notifier import BATCHES, WORKERS, ChannelQueue, Notifier, Waiter
 
 
 @lru_cache(maxsize=4096)
@@ -77,7 +77,7 @@ class ServerNotifier(Notifier, ABC):
 
     def _may_pause(self) -> bool:
         """Return whether only maintenance is waiting, which means that a worker has briefly muted all its queues."""
-        return self._waiters.keys() == {WORKERS} and not self._subscriptions
+        return bool(self._waiters) and self._waiters.keys() <= {WORKERS, BATCHES} and not self._subscriptions
 
     def _is_needed(self) -> bool:
         return bool(self._subscriptions or (self.enabled and self._waiters))
