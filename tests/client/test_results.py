@@ -176,6 +176,43 @@ def test_waiting_calls_share_their_polls(
     assert results == (ids if calls_are == "sync" else [ids])
 
 
+@pytest.mark.parametrize("call", ["result", "stream"])
+def test_waiting_does_not_reread_the_payload(
+    deaf_store: rota.Store, in_thread: InThread, monkeypatch: pytest.MonkeyPatch, call: str
+) -> None:
+    """Neither polls nor changes of the job read it. Contract: X8."""
+    set_polling(monkeypatch, 0.005)
+    faults, replies = Faults(deaf_store), []
+    queue = deaf_store.queue("mail", keep_done=60)
+    job_id, engine = queue.enqueue("x" * 100_000), queue.context.engine._queue
+    faults.fails["watch"] = lambda args: replies.append(engine.watch(*args))
+    faults.fails["list_jobs"] = lambda args: replies.append(engine.list_jobs(*args))
+
+    waiting = (
+        in_thread(queue.result, job_id, wait=WAIT_TIMEOUT)
+        if call == "result"
+        else in_thread(list, queue.stream(job_id))
+    )
+    until(lambda: faults.calls["list_jobs"] >= 3)
+    job = queue.claim_one()
+    until(lambda: faults.calls["watch"] >= 2)
+    assert max(len(str(reply)) for reply in replies.copy()) < 2000
+    job.ack("sent")
+
+    assert waiting.result(WAIT_TIMEOUT) == ("sent" if call == "result" else [])
+    assert faults.calls["get"] <= 1
+
+
+def test_a_watch_sees_a_new_payload(store: rota.Store) -> None:
+    queue = store.queue("mail")
+    records = queue.watch(job_id := queue.enqueue({"to": "ada"}))
+    assert next(records).payload == {"to": "ada"}
+
+    queue.update([job_id], payload={"to": "bob"}, priority=1)
+
+    assert next(records).payload == {"to": "bob"}
+
+
 def test_a_blocked_event_loop_does_not_stop_the_polls_of_others(
     deaf_store: rota.Store, in_thread: InThread, waits: list[Any]
 ) -> None:

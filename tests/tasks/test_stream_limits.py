@@ -94,6 +94,8 @@ def test_a_burst_is_read_in_parts_and_not_for_the_log(app: rota.App) -> None:
     @app.task
     def agent() -> None:
         logger.info("starting")
+        for number in range(10):  # Small chunks must not make the reader ask for too many large ones.
+            rota.current_job().step(str(number), rota.current_job().emit, number)
         for _ in range(400):
             rota.current_job().emit(entry(10_000))
 
@@ -101,12 +103,12 @@ def test_a_burst_is_read_in_parts_and_not_for_the_log(app: rota.App) -> None:
     app.drain()
     sizes: list[int] = []
     engine = app.store.queue().context.engine._queue
-    faults.fails["checkpoint_values"] = lambda args: sizes.append(len(str(engine.checkpoint_values(*args))))
+    faults.fails["read_output"] = lambda args: sizes.append(len(str(engine.read_output(*args))))
 
     assert len(app.store.queue().logs(result.id)) == 1
     assert sum(sizes) < MIB
-    assert len(read(result)[0]) == 400
-    assert max(sizes) < 1.5 * MIB
+    assert len(read(result)[0]) == 410
+    assert max(sizes) < MIB
 
 
 @MEMORY
@@ -158,7 +160,7 @@ def test_a_move_does_not_restart_the_wait(app: rota.App, monkeypatch: pytest.Mon
 
 @MEMORY
 @BOTH_APIS
-@pytest.mark.parametrize("operation", ["get", "watch", "checkpoint_values"])
+@pytest.mark.parametrize("operation", ["get", "watch", "read_output"])
 @pytest.mark.parametrize(
     ("options", "outlasts"),
     [({}, True), ({"wait": 0}, False), ({"follow": False}, False), ({"follow": False, "wait": WAIT_TIMEOUT}, True)],

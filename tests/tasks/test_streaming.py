@@ -83,10 +83,10 @@ def test_resuming_reads_no_earlier_chunk(app: rota.App, monkeypatch: pytest.Monk
     *_, before_last, last = result.stream()
     names: list[str] = []
     faults = Faults(app.store)
-    faults.fails["checkpoint_values"] = lambda arguments: names.extend(arguments[1])
+    faults.fails["read_output"] = lambda arguments: names.extend(arguments[1])
 
     assert list(app.store.queue().stream(result.id, after=before_last.id)) == [last]
-    assert len(names) <= 10
+    assert 0 < len(names) <= 10
 
 
 def test_retry_starts_a_new_run_and_a_dead_job_keeps_its_output(app: rota.App) -> None:

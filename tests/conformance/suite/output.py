@@ -32,6 +32,17 @@ def test_output_is_fenced_and_only_grows(queue: Any, clock: ManualClock) -> None
     assert read(queue, other, "late") == ["1"]
 
 
+def test_output_is_read_up_to_a_size(queue: Any) -> None:
+    """A chunk above the limit is still read. Contract: O2."""
+    queue.enqueue("job")
+    job, chunks = queue.claim_one(), ["a", "éé", "c" * 100]
+    save(queue, job, **{str(number): chunk for number, chunk in enumerate(chunks)})
+
+    pages = [queue.context.engine.read_output(job.id, ["~0", "~1", "~2", "~3"], size) for size in (1, 5, 6, 105, 106)]
+
+    assert pages == [chunks[:1], chunks[:2], chunks, chunks, [*chunks, None]]
+
+
 def test_output_is_not_a_checkpoint(store: Any, queue: Any) -> None:
     """It neither resets attempts nor makes a job a workflow. Contract: O2."""
     queue.enqueue("job", max_attempts=2)

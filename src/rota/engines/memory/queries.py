@@ -22,6 +22,12 @@ def get(store: StoreState, queue: QueueState, job_id: int) -> JobRow | None:
     return queue.jobs[job_id].to_row() if job_id in queue.jobs else None
 
 
+def watch(store: StoreState, queue: QueueState, job_id: int) -> JobRow | None:
+    """Like `get`, without the payload of a live job."""
+    row = get(store, queue, job_id)
+    return row._replace(payload="") if row and row.finished_at is None else row
+
+
 def find_key(store: StoreState, queue: QueueState, unique_key: str) -> int | None:
     return queue.key_holder(unique_key)
 

@@ -103,10 +103,10 @@ def get_live_job(db: Database, queue: StoredQueue, job_id: int) -> LiveJob | Non
     return LiveJob(*row) if row else None
 
 
-def get_job(db: Database, queue: StoredQueue, job_id: int) -> JobRow | None:
+def get_job(db: Database, queue: StoredQueue, job_id: int, live_row: str = LIVE_ROW) -> JobRow | None:
     """Return a job in any state."""
     row = db.first(
-        f"""SELECT {LIVE_ROW} FROM rota_jobs WHERE id = :id AND queue_id = :queue_id
+        f"""SELECT {live_row} FROM rota_jobs WHERE id = :id AND queue_id = :queue_id
         UNION ALL
         SELECT {FINISHED_ROW} FROM rota_finished_jobs WHERE id = :id AND queue_id = :queue_id""",
         id=job_id,
