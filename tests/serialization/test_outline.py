@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-import sys
 from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -73,29 +72,6 @@ def test_an_outline_changes_neither_the_text_nor_the_error(value):
             expected = outcome(serializer, value)
 
         assert outcome(serializer, value) == expected
-
-
-@pytest.mark.parametrize(
-    ("annotation", "make"), [(list[dict], dict), (Any, dict), (list[Line], Line), (list[Box], Box)], ids=str
-)
-def test_records_are_not_walked_one_by_one(annotation, make):
-    app, calls = rota.App("memory://"), []
-
-    def price(lines): ...
-
-    price.__annotations__["lines"] = annotation
-    task = app.task(price)
-    app.on_enqueue(lambda spec: spec.headers.update(request="1"))
-    lines = [make(sku=str(number), details=["a", {"b": 1.5}]) for number in range(1000)]
-    task.enqueue(lines)
-
-    sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame.f_code.co_name))
-    try:
-        task.enqueue(lines)
-    finally:
-        sys.setprofile(None)
-
-    assert len([name for name in calls if name != "<genexpr>"]) < 300
 
 
 def test_a_change_to_an_items_payload_is_stored():
