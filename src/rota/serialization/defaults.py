@@ -36,8 +36,9 @@ def record(value: Any) -> dict[str, dict[str, Any]]:
     """Return the defaults of a value's unset fields, as JSON data."""
     by_class: dict[Model, tuple[str, dict[str, Any]]] = {}
     for path, model in find_models(value):
-        _, recorded = by_class.setdefault(type(model), (path, {}))
-        for name, data in _storable_defaults(type(model)).items():
+        cls: Model = type(model)
+        _, recorded = by_class.setdefault(cls, (path, {}))
+        for name, data in _storable_defaults(cls).items():
             if name not in model.model_fields_set:
                 recorded[name] = data
     return {path: copy.deepcopy(recorded) for path, recorded in by_class.values() if recorded}
@@ -73,20 +74,20 @@ def is_default(field: Any, value: Any) -> bool:
     return not value if field.default_factory in EMPTY_FACTORIES else (value == field.default) is True
 
 
-def by_class(value: Any, data: Any, recorded: Mapping[str, Any]) -> dict[Any, dict[str, Any]]:
-    """Match recorded defaults with the classes of a value that has been read from `data`."""
+def by_class(value: Any, recorded: Mapping[str, Any]) -> dict[Any, dict[str, Any]]:
+    """Match recorded defaults with the classes of a value."""
     defaults: dict[Any, dict[str, Any]] = {}
     remaining = len(recorded)
-    for path, owner, _ in find_objects(value, data) if recorded else ():
-        if found := recorded.get(format_path(path)):
+    for path, owner in find_models(value, dataclasses_too=True) if recorded else ():
+        if found := recorded.get(path):
             defaults[type(owner)] = found | defaults.get(type(owner), {})
             if not (remaining := remaining - 1):  # The paths are those of first instances, so they come early.
                 break
     return defaults
 
 
-def restore(value: Any, data: Any, defaults: Mapping[Any, Mapping[str, Any]], validate: Callable[[Any], Any]) -> Any:
-    """Return a value with the recorded defaults in place of those that have changed. `data` is its JSON.
+def restore(value: Any, text: str, defaults: Mapping[Any, Mapping[str, Any]], validate: Callable[[str], Any]) -> Any:
+    """Return a value with the recorded defaults in place of those that have changed. `text` is its JSON.
 
     The old default is put into the JSON, which is then validated again. Assigning it to the model would leave behind
     whatever its validators have derived from the new one. A default is skipped if it would not read back equal, for
@@ -98,11 +99,11 @@ def restore(value: Any, data: Any, defaults: Mapping[Any, Mapping[str, Any]], va
             if _storable_defaults(cls).get(name, ...) == stored or name not in cls.model_fields:
                 continue
             with suppress(Exception):  # The user's validators may raise anything.
-                default, trial = _read(cls, name, stored), copy.deepcopy(data)
+                default, trial = _read(cls, name, stored), json.loads(text)
                 paths = _fill_in(value, trial, cls, name, stored)
-                models = dict(find_models(candidate := validate(trial)))
+                models = dict(find_models(candidate := validate(filled := json.dumps(trial))))
                 if paths and all(getattr(models[path], name) == default for path in paths):
-                    value, data = candidate, trial
+                    value, text = candidate, filled
                     restored += [(path, name) for path in paths]
                     _restored.setdefault(cls, {}).setdefault(name, {})[json.dumps(stored)] = default
     models = dict(find_models(value)) if restored else {}

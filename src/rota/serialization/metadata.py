@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import re
+from contextlib import suppress
 from typing import Any
 
 UNSET = "__unset__"
@@ -13,6 +16,10 @@ DEFAULTS = "defaults"
 """The key in `UNSET` for the defaults of fields that were left out. No path looks like it, so older readers skip it."""
 VALUE = "__value__"
 """Wraps a value that needs an `UNSET` member, but is not a JSON object or has one of these names among its keys."""
+
+_match_start = re.compile(rf'\{{"{UNSET}": ?(?=\{{)').match
+_match_next = re.compile(rf', ?(?:("{VALUE}":)|(?="))').match
+_decoder = json.JSONDecoder()
 
 
 def attach(unset: dict[str, Any], data: Any) -> Any:
@@ -29,6 +36,18 @@ def detach(stored: Any) -> tuple[dict[str, Any], Any]:
         return {}, stored
     members = {name: member for name, member in stored.items() if name != UNSET}
     return unset, members.get(VALUE, members)
+
+
+def detach_from_text(text: str) -> tuple[dict[str, Any], str]:
+    """Like `detach`, but parse only the `UNSET` member. Text that does not start with one is returned whole."""
+    if start := _match_start(text):
+        with suppress(ValueError, RecursionError):
+            unset, end = _decoder.raw_decode(text, start.end())
+            if text[end:] == "}":
+                return unset, "{}"
+            if (rest := _match_next(text, end)) and text.endswith("}"):
+                return unset, text[rest.end() : -1] if rest[1] else "{" + text[rest.end() :]
+    return {}, text
 
 
 def without_defaults(stored: Any) -> Any:

@@ -69,14 +69,14 @@ def check_depth(path: Path) -> None:
         raise ValidationError(path[:1], f"the value contains itself or is nested more than {MAX_DEPTH} levels deep")
 
 
-def find_models(value: Any, path: Path = ()) -> Iterator[tuple[str, pydantic.BaseModel]]:
+def find_models(value: Any, path: Path = (), *, dataclasses_too: bool = False) -> Iterator[tuple[str, Any]]:
     """Yield every pydantic model nested in a value, with its formatted path."""
     check_depth(path)
-    if isinstance(value, pydantic.BaseModel):
+    if isinstance(value, pydantic.BaseModel) or (dataclasses_too and dataclasses.is_dataclass(value)):
         yield format_path(path), value
     for key, child in each_child(value):
         if type(child) not in SCALARS:
-            yield from find_models(child, (*path, key))
+            yield from find_models(child, (*path, key), dataclasses_too=dataclasses_too)
 
 
 def find_objects(value: Any, data: Any, path: Path = ()) -> Iterator[tuple[Path, Any, dict[str, Any]]]:

@@ -3,9 +3,10 @@
 Unless a model sets `extra`, it ignores the members that it does not know, and so do the dataclasses and `TypedDict`s
 inside it. After a field is renamed, its stored value would vanish and the new field would take its default.
 
-Validating with `extra="forbid"` is no answer, because that also overrides the models that chose to ignore or allow
-extras. So we walk the stored JSON along the schema instead. Wherever the user's own code reads or writes the JSON, the
-schema does not say what the members mean, and we leave that part alone.
+Validating with `extra="forbid"` quickly proves that the usual value has no such member. But an error proves nothing,
+because that setting also overrides the models that chose to ignore or allow extras. So we then walk the stored JSON
+along the schema. Wherever the user's own code reads or writes the JSON, the schema does not say what the members mean,
+and we leave that part alone.
 """
 
 from __future__ import annotations
@@ -13,12 +14,16 @@ from __future__ import annotations
 import functools
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import combinations
 from typing import Any, NamedTuple
 
 from rota.serialization import schemas
 from rota.serialization.nested import Path
 
 _OBJECTS = ("model", "dataclass", "typed-dict")
+_UNIONS = ("union", "tagged-union")
+# The schemas that can take any JSON object.
+_OPEN = frozenset({"any", "dict", "ordered-dict", "frozendict", "counter"})
 _Node = dict[str, Any]
 
 
@@ -69,17 +74,50 @@ class MemberFinder:
     Attributes:
         is_needed: Whether any class in the type would drop a member.
         dataclasses: The dataclasses that would.
+        can_forbid: Whether `extra="forbid"` accepts the usual value, and no value with an unknown member.
+        may_forbid_change_value: Whether a value that passes with that setting can differ from the one without it.
     """
 
     def __init__(self, schema: _Node) -> None:
         nodes = list(schemas.walk(schema))
         self._schema = schema
         self._definitions: dict[str, _Node] = {node["ref"]: node for node in nodes if node.get("ref")}
-        self._custom = {id(node) for node in nodes if _has_own_format(node)}
+        self._skipped = {id(node) for node in nodes if _has_own_format(node)}
         self._shapes = {id(node): _shape(node) for node in nodes if node["type"] in _OBJECTS}
         lenient = [node for node in nodes if node["type"] in _OBJECTS and _drops_members(node)]
         self.is_needed = bool(lenient)
         self.dataclasses = {node["cls"] for node in lenient if node["type"] == "dataclass"}
+        # A collection without such a class matters only if it can tell which member of a union the data belongs to.
+        if lenient and not any(self._can_drop(node) for node in nodes if node["type"] in _UNIONS):
+            self._skipped |= {
+                id(node) for node in nodes if node["type"] in ("list", "dict") and not self._can_drop(node)
+            }
+        self.can_forbid = not any(_defeats_forbid(node) for node in nodes)
+        self.may_forbid_change_value = any(self._depends_on_forbid(node) for node in nodes)
+
+    def _can_drop(self, node: _Node) -> bool:
+        return any(each["type"] in _OBJECTS and _drops_members(each) for each in schemas.walk(node, self._definitions))
+
+    def _depends_on_forbid(self, node: _Node) -> bool:
+        if node["type"] != "union":
+            return node["type"] == "function-wrap" and _is_users(
+                node["function"]["function"]
+            )  # It may catch the error.
+        rivals = [choice for choice in schemas.choices(node) if self._kinds(choice) & {*_OBJECTS, *_OPEN}]
+        # Among classes, pydantic prefers the one that uses most of the data, which is the same one either way. But a
+        # dict's members do not count, so it can lose to a class that drops some of them.
+        if node.get("mode") != "left_to_right" and not self._kinds(node) & _OPEN:
+            return False
+        return not all(_have_distinct_tags(*pair) for pair in combinations(map(self._tags, rivals), 2))
+
+    def _kinds(self, node: _Node) -> set[str]:
+        nodes = schemas.walk(node, self._definitions)
+        return {"any" if _has_own_format(each) else each["type"] for each in nodes}
+
+    def _tags(self, node: _Node) -> dict[str, list[Any]]:
+        """Return the values of a class's `Literal` fields."""
+        shape = self._shapes.get(id(self._definitions[node["schema_ref"]] if "schema_ref" in node else node))
+        return {field.name: field.choices for field in shape.fields if field.choices} if shape else {}
 
     def find(self, data: Any) -> list[UnknownMembers]:
         """Return the unknown members in JSON data that has passed validation."""
@@ -89,9 +127,9 @@ class MemberFinder:
 
     def _find(self, node: _Node, data: Any, path: Path) -> Iterator[UnknownMembers]:
         kind = node["type"]
-        if not isinstance(data, dict | list) or id(node) in self._custom or kind == "any":
+        if not isinstance(data, dict | list) or id(node) in self._skipped or kind == "any":
             return
-        if kind in ("union", "tagged-union"):
+        if kind in _UNIONS:
             yield from self._find_in_union(node, data, path)
         elif node.get("root_model"):
             yield from self._find(node["schema"], data, (*path, "root"))
@@ -101,7 +139,8 @@ class MemberFinder:
             yield from self._find(inner, data, path)
         else:
             for key, schema in _item_schemas(node, data):
-                yield from self._find(schema, data[key], (*path, key))
+                if isinstance(data[key], dict | list):
+                    yield from self._find(schema, data[key], (*path, key))
 
     def _unwrap(self, node: _Node) -> _Node | None:
         """Return the schema that reads the JSON, for a node that only adds something to it, such as a default."""
@@ -194,7 +233,7 @@ def _field(name: str, field: _Node) -> _Field:
     )
 
 
-def _extra(node: _Node) -> Any:
+def _extra(node: _Node) -> object:
     """Return what a class has chosen to do with unknown members. pydantic fills in "ignore" for a `TypedDict`."""
     own = node.get("extra_behavior")
     return own if own in ("allow", "forbid") else node.get("config", {}).get("extra_fields_behavior")
@@ -202,6 +241,15 @@ def _extra(node: _Node) -> Any:
 
 def _drops_members(node: _Node) -> bool:
     return _extra(node) is None
+
+
+def _have_distinct_tags(first: dict[str, list[Any]], second: dict[str, list[Any]]) -> bool:
+    return any(all(value not in second[name] for value in first[name]) for name in first.keys() & second.keys())
+
+
+def _defeats_forbid(node: _Node) -> bool:
+    """`OnErrorOmit` swallows the error, and a model's `Iterable` is validated only when it is consumed."""
+    return node.get("on_error") in ("omit", "default") or node.get("type") == "generator" or _extra(node) == "allow"
 
 
 def _has_own_format(node: _Node) -> bool:
