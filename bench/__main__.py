@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 import click
 
-from bench import features, scaling, transport, workflows, workloads
+from bench import cluster, features, scaling, startup, transport, workflows, workloads
 from bench.libraries import CELERY_BROKERS, CONCURRENT_LIBRARIES, FLEET_LIBRARIES, LIBRARIES, PRODUCER_LIBRARIES
-from bench.report import Results, current_commit, draw_chart, render_markdown
+from bench.report import Results, current_commit, draw_chart, render_markdown, update_readme
 from bench.servers import SERVERS, Server
 
 ROOT = Path(__file__).parent.parent
@@ -23,7 +23,8 @@ class Benchmark(NamedTuple):
     workload: str
     database: str
     library: str
-    run: Callable[[Server], workloads.Samples]
+    run: Callable[..., workloads.Samples]
+    """Gets the database's `Server`, unless the benchmark starts its own."""
 
     def __str__(self) -> str:
         return f"{self.workload}: {self.library} on {self.database}"
@@ -36,47 +37,55 @@ class Benchmark(NamedTuple):
 
 
 def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
-    # Interleave the libraries, so that a slow minute on the machine does not single one out.
+    # A measurement's rounds are far apart, so that a slow minute on the machine affects only one of them.
     for _ in range(rounds):
-        for library in LIBRARIES:
-            yield Benchmark("worker", library.database, library.name, partial(workloads.worker, library))
-        for library in CELERY_BROKERS:
-            yield Benchmark("broker", library.database, library.name, partial(workloads.celery_broker, library))
-        for slots in workloads.CONCURRENT_JOBS:
-            for library in CONCURRENT_LIBRARIES:
-                run = partial(workloads.concurrent_jobs, library, slots)
-                yield Benchmark("concurrent", library.database, library.name, run)
-        for name in workflows.WORKFLOW_LIBRARIES:
-            yield Benchmark("workflow", "PostgreSQL", name, partial(workflows.cost_per_step, name))
+        yield from one_round()
+    for database in SERVERS:
+        for shape in scaling.SHAPES:  # Filling these queues takes too long to repeat.
+            yield Benchmark("scaling", database, "Rota", partial(scaling.cost_per_job, shape, rounds))
+
+
+def one_round() -> Iterator[Benchmark]:
     for library in LIBRARIES:
-        yield Benchmark("io", library.database, library.name, partial(workloads.io_jobs, library, rounds))
+        yield Benchmark("worker", library.database, library.name, partial(workloads.worker, library))
+    for library in LIBRARIES:
+        yield Benchmark("io", library.database, library.name, partial(workloads.io_jobs, library))
+    for library in CELERY_BROKERS:
+        yield Benchmark("broker", library.database, library.name, partial(workloads.celery_broker, library))
+    for slots in workloads.CONCURRENT_JOBS:
+        for library in CONCURRENT_LIBRARIES:
+            run = partial(workloads.concurrent_jobs, library, slots)
+            yield Benchmark("concurrent", library.database, library.name, run)
+    for name in workflows.WORKFLOW_LIBRARIES:
+        yield Benchmark("workflow", "PostgreSQL", name, partial(workflows.cost_per_step, name))
     for database in ("Redis", "PostgreSQL", "SQLite"):
         libraries = [library for library in PRODUCER_LIBRARIES if library.database == database]
-        yield Benchmark("producers", database, "all", partial(workloads.producers, libraries, rounds))
+        yield Benchmark("producers", database, "all", partial(workloads.producers, libraries))
         if database != "SQLite":
             libraries = [library for library in libraries if library in LIBRARIES]
-            yield Benchmark("network", database, "all", partial(workloads.network, libraries, rounds))
-            yield Benchmark("network", database, "harel", partial(transport.network_cycles_per_second, rounds))
-        yield Benchmark("groups", database, "Rota", partial(workloads.groups, rounds))
-        yield Benchmark("features", database, "Rota", features.cost_per_item)
+            yield Benchmark("network", database, "all", partial(workloads.network, libraries))
+            yield Benchmark("network", database, "harel", transport.network_cycles_per_second)
+        yield Benchmark("startup", database, "all", partial(startup.milliseconds, database))
+        yield Benchmark("groups", database, "Rota", workloads.groups)
         yield Benchmark("microbatch", database, "Rota", workloads.microbatch)
         yield Benchmark("stream", database, "Rota", workloads.stream)
+        for case in features.CASES:
+            yield Benchmark("features", database, case.__name__, partial(features.cost_per_item, case))
     for database in SERVERS:
-        yield Benchmark("transport", database, "all", partial(transport.cycles_per_second, rounds))
-        yield Benchmark("transport", database, "all", partial(transport.batched_events_per_second, rounds))
+        yield Benchmark("transport", database, "all", transport.cycles_per_second)
+        yield Benchmark("transport", database, "all", transport.batched_events_per_second)
     for fleet in workloads.FLEETS:
         for library in FLEET_LIBRARIES:
             yield Benchmark("fleet", library.database, library.name, partial(workloads.fleet, library, fleet))
-    for database in SERVERS:
-        for shape in scaling.SHAPES:
-            yield Benchmark("scaling", database, "Rota", partial(scaling.cost_per_job, shape))
+    for primaries in cluster.PRIMARIES:
+        yield Benchmark("cluster", cluster.DATABASE, "Rota", partial(cluster.cost_of_primaries, primaries))
 
 
-def run_benchmark(benchmark: Benchmark, server: Server, results: Results) -> bool:
+def run_benchmark(benchmark: Benchmark, server: Server | None, results: Results) -> bool:
     """Add a benchmark's samples to the results. Return False if it failed."""
     started = time.monotonic()
     try:
-        for library, measurements in benchmark.run(server):
+        for library, measurements in benchmark.run(server) if server else benchmark.run():
             results.add(benchmark.database, library, measurements)
     except Exception:
         click.echo(f"{benchmark} failed:\n{traceback.format_exc()}", err=True)
@@ -90,7 +99,7 @@ def run_benchmark(benchmark: Benchmark, server: Server, results: Results) -> boo
 @click.option("--rounds", type=click.IntRange(min=1), default=3, show_default=True)
 @click.option("--update", is_flag=True, help="Merge the results into those of the last run, and write the files.")
 def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
-    """Run the benchmarks, and write bench/RESULTS.md and the chart.
+    """Run the benchmarks, and write bench/RESULTS.md, and the README's chart and table.
 
     With KEYWORDS, such as `worker,io sqlite`, run only the benchmarks that match all of them, and write no files.
     A comma separates alternatives.
@@ -101,15 +110,15 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
     if update and not SAMPLES.exists():
         raise click.UsageError("there is no earlier run to update: run the whole suite first")
 
-    results = Results(commits=[current_commit()])
+    results = Results(commits=[current_commit()], rounds=rounds)
     with ExitStack() as stack:
-        databases = dict.fromkeys(benchmark.database for benchmark in benchmarks)
+        databases = dict.fromkeys(benchmark.database for benchmark in benchmarks if benchmark.database in SERVERS)
         servers = {database: stack.enter_context(SERVERS[database]()) for database in databases}
         results.versions = {name: server.version for name, server in servers.items() if server.version}
         missing = list(benchmarks)
         with suppress(KeyboardInterrupt):  # Keep what has been measured.
             for benchmark in benchmarks:
-                if run_benchmark(benchmark, servers[benchmark.database], results):
+                if run_benchmark(benchmark, servers.get(benchmark.database), results):
                     missing.remove(benchmark)
 
     if update:
@@ -118,9 +127,8 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
     click.echo(markdown)
     if update or not keywords:
         results.save(SAMPLES)
-        page = ROOT / "bench/RESULTS.md"
-        _, heading, cluster = page.read_text().partition("\n## Cluster capacity")  # Written by `bench.cluster`.
-        page.write_text(markdown + heading + cluster)
+        (ROOT / "bench/RESULTS.md").write_text(markdown)
+        update_readme(results, ROOT / "README.md")
         draw_chart(results, ROOT / "docs/images/benchmark.svg")
     if missing:
         names = "; ".join(dict.fromkeys(map(str, missing)))

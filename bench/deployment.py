@@ -14,10 +14,11 @@ from typing import Any
 
 import psutil
 
+from bench import timing
 from bench.libraries import Library
 from bench.processes import cpu_seconds, process_tree, spawn, wait_until
 from bench.producer import SMALL_BYTES
-from bench.timestamps import create_timestamps
+from bench.timestamps import clear_timestamps, create_timestamps
 
 
 class Deployment:
@@ -69,13 +70,19 @@ class Deployment:
         self.wait_for_jobs()
 
     def drain(self, count: int, payload_bytes: int = SMALL_BYTES) -> float:
-        """Build up a backlog while the worker is suspended, and return the jobs per second once it resumes."""
+        """Drain as many backlogs of this size as a measurement takes, and return the jobs per second."""
+        return timing.repeat(lambda: (count, self.drain_once(count, payload_bytes)))
+
+    def drain_once(self, count: int, payload_bytes: int = SMALL_BYTES) -> float:
+        """Build up a backlog while the worker is suspended, and return the seconds from resuming to its last start."""
         self.wait_for_idle_worker()
         with self.worker_suspended():
+            clear_timestamps(self.started_at)
+            self.enqueued = 0
             self.enqueue("bulk", count, payload_bytes)
             resumed_at = time.monotonic()
         self.wait_for_jobs()
-        return count / (max(self.started_at[: self.enqueued]) - resumed_at)
+        return max(self.started_at[:count]) - resumed_at
 
     def wait_for_jobs(self) -> None:
         def all_started() -> bool:

@@ -1,10 +1,10 @@
 """Child processes and their resource usage."""
 
 import subprocess
-import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import psutil
@@ -40,27 +40,18 @@ def cpu_seconds(pid: int) -> float:
     return total
 
 
-def memory_mb(pid: int) -> float:
-    """Return the proportional set size of a process tree, which counts shared pages once."""
-    return sum(process.memory_full_info().pss for process in process_tree(pid)) / 1e6
+def peak_memory_mb(pid: int) -> float:
+    """Return the most memory that a process tree has used, counting shared pages once.
 
-
-@contextmanager
-def sample_memory(pid: int) -> Iterator[list[float]]:
-    """Append `memory_mb` to a list twice a second, until the block ends."""
-    samples, is_done = [memory_mb(pid)], threading.Event()
-
-    def sample() -> None:
-        while not is_done.wait(0.5):
-            samples.append(memory_mb(pid))
-
-    thread = threading.Thread(target=sample)
-    thread.start()
-    try:
-        yield samples
-    finally:
-        is_done.set()
-        thread.join()
+    Sampling would miss short peaks. So this adds to each process's proportional set size how far its resident size
+    has fallen from the high-water mark that the kernel keeps.
+    """
+    total = 0
+    for process in process_tree(pid):
+        memory, status = process.memory_full_info(), Path(f"/proc/{process.pid}/status").read_text()
+        high_water_mark = int(status.partition("VmHWM:")[2].split()[0]) * 1024
+        total += memory.pss + max(high_water_mark - memory.rss, 0)
+    return total / 1e6
 
 
 def count_connections(pid: int, port: int | None) -> int:

@@ -3,6 +3,7 @@
 import json
 import os
 import platform
+import re
 import subprocess
 from dataclasses import dataclass, field
 from datetime import date
@@ -13,7 +14,7 @@ from statistics import median
 import matplotlib
 from matplotlib.figure import Figure
 
-from bench import features
+from bench import cluster, features, timing
 from bench.libraries import GROUPINGS, REDIS_BROKER
 from bench.scaling import SHAPES
 from bench.servers import SERVERS
@@ -47,17 +48,26 @@ COMPARISONS = {
     "large": "100 KB payloads",
     **{f"{slots} slots": f"{slots:,} concurrent jobs" for slots in CONCURRENT_JOBS},
     "p50": "Median latency at light load",
+    "startup": "From a program's start to its first enqueue",
     **{f"{fleet}: p90": f"Fleet latency (p90), {fleet}" for fleet in FLEETS},
     **{mode: f"Enqueues from {mode}" for mode in PRODUCERS},
     **{name: f"1 ms round trip: {title}" for name, title in NETWORK.items()},
     **{name: f"Transport: {name.lower()}" for name in BACKLOGS},
 }
+README_ROWS = {
+    "noop": "Draining no-op jobs",
+    "io": "Draining 10 ms jobs",
+    "large": "Draining 100 KB payloads",
+    "64 tasks": "Enqueueing from 64 asyncio tasks",
+    "1 task": "Enqueueing from one asyncio task",
+    "p50": "Starting a job at light load",
+}
 WORKFLOWS = {"step_cpu": "CPU per step, client plus server (µs)", "step_rate": "Steps per second"}
 FOOTPRINT = {
     "p50": "Latency p50 (ms)",
     "p95": "Latency p95 (ms)",
-    "memory": "Memory (MB)",
-    "large_memory": "Memory, 100 KB payloads (MB)",
+    "memory": "Peak memory (MB)",
+    "large_memory": "Peak memory, 100 KB payloads (MB)",
     "connections": "Connections",
 }
 
@@ -82,18 +92,20 @@ class Results:
     samples: dict[tuple[str, str], dict[str, list[float]]] = field(default_factory=dict)
     versions: dict[str, str] = field(default_factory=dict)
     commits: list[str] = field(default_factory=list)
+    rounds: int = 1
 
     @classmethod
     def load(cls, path: Path) -> Results:
-        rows, versions, commits = json.loads(path.read_text())
-        return cls({tuple(key): row for key, row in rows}, versions, commits)
+        rows, *about = json.loads(path.read_text())
+        return cls({tuple(key): row for key, row in rows}, *about)
 
     def save(self, path: Path) -> None:
-        path.write_text(json.dumps([list(self.samples.items()), self.versions, self.commits]))
+        path.write_text(json.dumps([list(self.samples.items()), self.versions, self.commits, self.rounds]))
 
     def updated_with(self, newer: Results) -> Results:
         samples = {key: self.samples.get(key, {}) | newer.samples.get(key, {}) for key in self.samples | newer.samples}
-        return Results(samples, self.versions | newer.versions, list(dict.fromkeys(self.commits + newer.commits)))
+        commits = list(dict.fromkeys(self.commits + newer.commits))
+        return Results(samples, self.versions | newer.versions, commits, min(self.rounds, newer.rounds))
 
     def add(self, database: str, library: str, measurements: dict[str, float]) -> None:
         row = self.samples.setdefault((database, library), {})
@@ -104,35 +116,41 @@ class Results:
         """Return the median of a measurement for each library."""
         return {key[1]: median(row[name]) for key, row in self.samples.items() if key[0] == database and name in row}
 
-    def section(self, title: str, description: str, columns: dict[str, str], *, ranges: bool = False) -> str:
+    def against_best_peer(self, database: str, name: str) -> str:
+        """Return how many times better Rota is than the best peer, with the peer's name."""
+        medians = self.medians(database, name)
+        peers = {library: value for library, value in medians.items() if not library.startswith("Rota")}
+        if "Rota" not in medians or not peers:
+            return ""
+        is_time = name.endswith(("p50", "p90", "startup"))
+        best = (min if is_time else max)(peers, key=peers.get)
+        return f"{_ratio(peers[best] / medians['Rota'] if is_time else medians['Rota'] / peers[best])} ({best})"
+
+    def section(
+        self, title: str, description: str, columns: dict[str, str], *, ranges: bool = False, label: str = "Library"
+    ) -> str:
         """Return a Markdown section with these measurements, or an empty string if none was taken."""
         rows = [
             [database, library, *(_cell(row.get(name), ranges) for name in columns)]
             for (database, library), row in sorted(
-                self.samples.items(), key=lambda item: list(SERVERS).index(item[0][0])
+                self.samples.items(), key=lambda item: [*SERVERS, cluster.DATABASE].index(item[0][0])
             )
             if row.keys() & columns
         ]
-        return _section(title, description, ["Database", "Library"], list(columns.values()), rows)
+        return _section(title, description, ["Database", label], list(columns.values()), rows)
 
 
 def _section(title: str, description: str, labels: list[str], columns: list[str], rows: list[list[str]]) -> str:
+    return f"## {title}\n\n{description}\n\n{_table(labels, columns, rows)}" if rows else ""
+
+
+def _table(labels: list[str], columns: list[str], rows: list[list[str]]) -> str:
     table = [[*labels, *columns], [*["---"] * len(labels), *["--:"] * len(columns)], *rows]
-    lines = "\n".join(f"| {' | '.join(cells)} |" for cells in table)
-    return f"## {title}\n\n{description}\n\n{lines}\n" if rows else ""
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in table)
 
 
 def _summary(results: Results) -> str:
     """Return the section with Rota's ratios to the best peer, and to itself without a feature."""
-
-    def against_best_peer(database: str, name: str) -> str:
-        medians = results.medians(database, name)
-        peers = {library: value for library, value in medians.items() if not library.startswith("Rota")}
-        if "Rota" not in medians or not peers:
-            return ""
-        is_time = name.endswith(("p50", "p90"))
-        best = (min if is_time else max)(peers, key=peers.get)
-        return f"{_ratio(peers[best] / medians['Rota'] if is_time else medians['Rota'] / peers[best])} ({best})"
 
     def divide(database: str, dividend: tuple[str, str], divisor: tuple[str, str]) -> str:
         first, second = (results.medians(database, name).get(library) for library, name in (dividend, divisor))
@@ -159,7 +177,9 @@ def _summary(results: Results) -> str:
         "40 groups, against no groups": (("Rota", "40 groups"), ("Rota", "No groups")),
         "40 ordered groups, against no groups": (("Rota", "40 ordered groups"), ("Rota", "No groups")),
     }
-    rows = [[title, *(against_best_peer(each, name) for each in SERVERS)] for name, title in COMPARISONS.items()]
+    rows = [
+        [title, *(results.against_best_peer(each, name) for each in SERVERS)] for name, title in COMPARISONS.items()
+    ]
     rows += [[title, *(divide(each, *pair) for each in SERVERS)] for title, pair in pairs.items()]
     rows += [[title, *(against_celery_on_redis(each, name) for each in SERVERS)] for name, title in BROKER.items()]
     description = "Rota's ratio to the best peer in each measurement. Above 1, Rota is ahead."
@@ -200,7 +220,7 @@ def _cell(samples: list[float] | None, with_range: bool) -> str:
 
 def _number(value: float) -> str:
     digits = 3 if value >= 100 else 2
-    return f"{float(f'{value:.{digits}g}'):,g}"
+    return f"{float(f'{value:.{digits}g}'):,.10g}"
 
 
 def render_markdown(results: Results) -> str:
@@ -209,6 +229,7 @@ def render_markdown(results: Results) -> str:
     sections = [
         f"# Benchmark results\n\nGenerated by `bench/run` on {date.today()} at commit {' and '.join(results.commits)}, "
         f"on {platform.system()} with {os.cpu_count()} cores and Python {platform.python_version()}. "
+        f"Each figure is the median of {results.rounds} rounds of at least {timing.SECONDS:g} s. "
         f"See [the method](README.md).\n\n{versions}.\n",
         _summary(results),
         results.section("Throughput", "Jobs/s: median and range.", THROUGHPUT, ranges=True),
@@ -230,6 +251,9 @@ def render_markdown(results: Results) -> str:
             ranges=True,
         ),
         results.section("Latency and footprint", "Latency is from enqueue to job start at light load.", FOOTPRINT),
+        results.section(
+            "Start-up", "A program that enqueues one job and exits, with cached bytecode.", {"startup": "Time (ms)"}
+        ),
         results.section(
             "Latency in a fleet",
             "Milliseconds from enqueue to job start, with Poisson arrivals. Jobs take 0.5 s, or 50 ms at 200 jobs/s.",
@@ -274,8 +298,30 @@ def render_markdown(results: Results) -> str:
             "CPU microseconds, client plus server, for one enqueue, claim and ack. Groups share 200,000 waiting jobs.",
             {shape: shape for shape in SHAPES},
         ),
+        results.section(
+            "Cluster capacity",
+            "The CPU time of all primaries for one queue with 16 partitions. Jobs are enqueued "
+            f"{cluster.CHUNK} at a time, and drained by one worker.",
+            {name: name for name in cluster.BACKLOG_COLUMNS},
+            label="Primaries",
+        ),
+        results.section(
+            "Workers on a cluster",
+            f"On three primaries, first idle and then at a light load of {cluster.JOBS_PER_SECOND} jobs per second.",
+            {name: name for name in cluster.WORKER_COLUMNS},
+            label="Workers",
+        ),
     ]
     return "\n".join(filter(None, sections))
+
+
+def update_readme(results: Results, path: Path) -> None:
+    """Replace the README's table of ratios."""
+    databases = [database for database in SERVERS if database != "Memory"]
+    rows = [
+        [title, *(results.against_best_peer(each, name) for each in databases)] for name, title in README_ROWS.items()
+    ]
+    path.write_text(re.sub(r"\| Workload \|.*\n(\|.*\n)+", _table(["Workload"], databases, rows), path.read_text()))
 
 
 def draw_chart(results: Results, path: Path) -> None:

@@ -3,9 +3,9 @@
 import itertools
 import time
 from concurrent.futures import ThreadPoolExecutor
-from statistics import median
 
 import rota
+from bench import timing
 from bench.servers import Server
 from bench.workloads import Samples
 
@@ -16,10 +16,9 @@ SHAPES = {
     "1 group": (200_000, 1),
     "100,000 groups": (200_000, 100_000),
 }
-SAMPLE_SECONDS = 0.4
 
 
-def cost_per_job(shape: str, server: Server) -> Samples:
+def cost_per_job(shape: str, rounds: int, server: Server) -> Samples:
     """Measure the CPU microseconds, client plus server, of one unbatched enqueue, claim and ack."""
     backlog, group_count = SHAPES[shape]
     url = server.reset()
@@ -33,14 +32,15 @@ def cost_per_job(shape: str, server: Server) -> Samples:
         with ThreadPoolExecutor(2) as threads:  # Keeps both the client and the server busy.
             list(threads.map(fill, range(backlog // 1000)))
 
-        def sample() -> float:
+        def sample(seconds: float) -> float:
             cpu_before = server.cpu_seconds() + time.process_time()
-            jobs, deadline = 0, time.monotonic() + SAMPLE_SECONDS
+            jobs, deadline = 0, time.monotonic() + seconds
             while time.monotonic() < deadline:
                 queue.enqueue("payload", group=next(groups))
                 queue.claim_one(wait=10).ack()
                 jobs += 1
             return (time.process_time() + server.cpu_seconds() - cpu_before) / jobs * 1e6
 
-        sample()  # Warm up caches and query plans.
-        yield "Rota", {shape: median(sample() for _ in range(3))}
+        sample(0.5)  # Warm up caches and query plans.
+        for _ in range(rounds):
+            yield "Rota", {shape: sample(timing.SECONDS)}

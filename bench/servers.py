@@ -61,6 +61,8 @@ def start_redis() -> Iterator[Server]:
 
         def reset() -> str:
             client.flushall()
+            client.bgrewriteaof()  # Otherwise the file keeps every payload of the whole run.
+            wait_until(lambda: not client.info("persistence")["aof_rewrite_in_progress"])
             return f"redis://127.0.0.1:{port}/0"
 
         yield Server(client.info()["redis_version"], reset, process.pid, port)

@@ -12,3 +12,7 @@ def create_timestamps(path: Path, count: int) -> memoryview:
 def open_timestamps(path: Path | str) -> memoryview:
     with open(path, "r+b") as file:
         return memoryview(mmap.mmap(file.fileno(), 0)).cast("d")
+
+
+def clear_timestamps(timestamps: memoryview) -> None:
+    timestamps.cast("B")[:] = bytes(timestamps.nbytes)

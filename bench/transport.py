@@ -1,7 +1,7 @@
 """Rota's event transport against harel's, as the backlog grows."""
 
 import itertools
-import time
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from functools import partial
 from typing import Any
@@ -10,6 +10,7 @@ from harel.engine.transport import InMemoryTransport, PostgresTransport, RedisTr
 from harel.spec.states import Event
 
 import rota
+from bench import timing
 from bench.network import delayed
 from bench.servers import Server
 from bench.workloads import Samples
@@ -18,7 +19,6 @@ BACKLOGS = {"Backlog of 1": 1, "Backlog of 10": 10, "Backlog of 100": 100, "Back
 NETWORK_BACKLOGS = {"network transport": 10}
 BATCHES = {"10 groups": 10, "100 groups": 100}
 GROUPS = [f"order-{index}" for index in range(10)]
-BLOCK_SECONDS = 0.12
 EVENT = Event(kind="paid", data={"text": "x" * 100})
 
 
@@ -39,18 +39,18 @@ def open_harel(stack: ExitStack, url: str) -> Any:
     return stack.enter_context(closing(factories[url.partition(":")[0]]()))
 
 
-def cycles_per_second(rounds: int, server: Server) -> Samples:
+def cycles_per_second(server: Server) -> Samples:
     """Publish, claim and ack one event at a time. The libraries alternate in short blocks."""
-    return _cycles(server.reset(), BACKLOGS, rounds + 2, BLOCK_SECONDS)
+    return _cycles(server.reset(), BACKLOGS)
 
 
-def network_cycles_per_second(rounds: int, server: Server) -> Samples:
-    """Run the same cycles with a round trip of 1 ms to the server. They are slower, so the blocks are longer."""
+def network_cycles_per_second(server: Server) -> Samples:
+    """Run the same cycles with a round trip of 1 ms to the server."""
     with delayed(server.reset()) as url:
-        yield from _cycles(url, NETWORK_BACKLOGS, rounds + 2, 4 * BLOCK_SECONDS)
+        yield from _cycles(url, NETWORK_BACKLOGS)
 
 
-def _cycles(url: str, backlogs: dict[str, int], blocks: int, block_seconds: float) -> Samples:
+def _cycles(url: str, backlogs: dict[str, int]) -> Samples:
     with ExitStack() as stack:
         contenders = {
             "Rota": (open_rota(stack, url), EVENT.model_dump(mode="json"), itertools.cycle(GROUPS)),
@@ -63,17 +63,17 @@ def _cycles(url: str, backlogs: dict[str, int], blocks: int, block_seconds: floa
                 for _ in range(waiting, backlog - 1):
                     transport.publish(next(groups), event)
             waiting = backlog - 1
-            for _ in range(blocks):
-                for name, (transport, event, groups) in contenders.items():
-                    cycles, started = 0, time.monotonic()
-                    while (elapsed := time.monotonic() - started) < block_seconds:
-                        transport.publish(next(groups), event)
-                        transport.ack(transport.claim("worker", 30))
-                        cycles += 1
-                    yield name, {column: cycles / elapsed}
+            blocks = {name: partial(timing.block_rate, partial(_cycle, *each)) for name, each in contenders.items()}
+            for name, rate in timing.take_turns(blocks).items():
+                yield name, {column: rate}
 
 
-def batched_events_per_second(rounds: int, server: Server) -> Samples:
+def _cycle(transport: Any, event: Any, groups: Iterator[str]) -> None:
+    transport.publish(next(groups), event)
+    transport.ack(transport.claim("worker", 30))
+
+
+def batched_events_per_second(server: Server) -> Samples:
     """Publish one event to each group, then claim and ack them all: in three batch calls, or one call at a time."""
     url, payload = server.reset(), EVENT.model_dump(mode="json")
     with ExitStack() as stack:
@@ -85,13 +85,9 @@ def batched_events_per_second(rounds: int, server: Server) -> Samples:
         }
         for column, count in BATCHES.items():
             groups = [f"order-{index}" for index in range(count)]
-            for _ in range(rounds + 2):
-                for name, run_round in contenders.items():
-                    events, started = 0, time.monotonic()
-                    while (elapsed := time.monotonic() - started) < BLOCK_SECONDS:
-                        run_round(groups)
-                        events += count
-                    yield name, {column: events / elapsed}
+            blocks = {name: partial(timing.block_rate, partial(run, groups), count) for name, run in contenders.items()}
+            for name, rate in timing.take_turns(blocks).items():
+                yield name, {column: rate}
 
 
 def _round_of_calls(transport: Any, event: Any, groups: list[str]) -> None:

@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import rota
+from bench import timing
 from bench.processes import cpu_seconds
 from bench.servers import Server
 from bench.workloads import Samples
 
 CONCURRENCY = 10
 STEPS = 100
-WAVES = 2
 
 
 def increment(value: int) -> int:
@@ -83,10 +83,11 @@ def measure(library: str, url: str, server_pid: int) -> dict[str, float]:
     with WORKFLOW_LIBRARIES[library](url) as run_wave:
         run_wave()  # Warm up connections and query plans.
         cpu_before, started = cpu_seconds(server_pid) + time.process_time(), time.monotonic()
-        for _ in range(WAVES):
+        steps = 0
+        while time.monotonic() - started < timing.SECONDS:
             assert run_wave() == [STEPS] * CONCURRENCY
+            steps += CONCURRENCY * STEPS
         elapsed, cpu = time.monotonic() - started, time.process_time() + cpu_seconds(server_pid) - cpu_before
-    steps = WAVES * CONCURRENCY * STEPS
     return {"step_cpu": cpu / steps * 1e6, "step_rate": steps / elapsed}
 
 
