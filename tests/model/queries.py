@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from model.operations import Operations
 from model.state import Job
+from rota.model import rules
 from rota.model.rows import ClaimRequest, GroupRow, JobRow, Override, Pause, RowFilter, StatsRow
 
 
@@ -23,12 +24,15 @@ class Model(Operations):
         jobs = sorted(self.select(where), key=lambda job: job.id, reverse=newest_first)
         if after is not None:
             jobs = [job for job in jobs if (job.id < after if newest_first else job.id > after)]
-        return [row(job) for job in jobs[:limit]], None
+        return rules.take_page(map(row, jobs[:limit]), rules.job_size)[0], None
 
     def groups(self, limit: int, after: str | None) -> list[GroupRow]:
         paused = {group for group in self.pauses if group is not None and self.active_pause(group)}
         names = paused | {job.group for job in self.live() if job.group is not None}
         return [self.group(name) for name in sorted(names) if after is None or name > after][:limit]
+
+    def paused_among(self, groups: list[str]) -> set[str]:
+        return {group for group in groups if self.active_pause(group)}
 
     def largest_groups(self, limit: int) -> list[GroupRow]:
         pending = [job for job in self.live() if job.state == "pending" and not self.is_expired(job)]

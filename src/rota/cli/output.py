@@ -14,6 +14,7 @@ import shutil
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from itertools import batched
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 import click
@@ -99,7 +100,10 @@ def _echo_stderr(text: str) -> None:
 
 def print_json(document: object) -> None:
     """Print a JSON document. Non-ASCII and control characters are escaped."""
-    click.echo(json.dumps(document, indent=2, default=json_default))
+    # In pieces, because a list of large jobs would otherwise be in memory three times.
+    for pieces in batched(json.JSONEncoder(indent=2, default=json_default).iterencode(document), 100, strict=False):
+        click.echo("".join(pieces), nl=False)
+    click.echo()
 
 
 def json_default(value: Any) -> object:
@@ -166,6 +170,11 @@ def make_table(rows: Sequence[Row], width: int) -> Table:
     if dropped:
         table.caption = f"Widen the terminal to see {', '.join(dropped)}."
     return table
+
+
+def shorten(row: Row) -> Row:
+    """Return a row without the text that a table has no room for."""
+    return {title: value[: 2 * _MAX_CELL_WIDTH] if isinstance(value, str) else value for title, value in row.items()}
 
 
 def make_text(value: object) -> Text:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple
 
+from rota.model import rules
 from rota.model.rows import AuditRow, JobRow, ScheduleRow, When
 
 DumpKind = Literal["job", "checkpoint", "key", "rate", "batch", "audit", "pause"]
@@ -118,6 +119,11 @@ class DumpedPause(NamedTuple):
     since: int
     until: int | None
     reason: str | None
+
+
+def record_size(record: Any) -> int:
+    """Return how many bytes a record counts for in a page."""
+    return rules.job_size(record.row) if isinstance(record, DumpedJob) else rules.text_size(record)
 
 
 RECORD_TYPES: dict[str, type[Any]] = {

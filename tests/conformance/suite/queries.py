@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
 
+import rota
 from conformance.suite.fixtures import claimed
 from rota import DeadLetterFilter, JobFilter, JobSpec
-from rota.client._sync import paging
+from rota.client._sync import key_search, paging
 from rota.engines.protocol import Engine
-from rota.model.rows import RowFilter
+from rota.model import rules
+from rota.model.rows import JobRow, RowFilter
 from rota.testing.clock import ManualClock
 
 
@@ -247,6 +251,86 @@ def test_pagination_reaches_a_rare_job(large_queue: Any) -> None:
 
     assert [job.id for job in large_queue.jobs(name="rare")] == ids[-1:]
     assert large_queue.dead_letters(DeadLetterFilter(error="broken")) == []
+
+
+def page_sizes(pages: list[list[JobRow]]) -> list[list[int]]:
+    """Return the bytes of each job on each page."""
+    fields = "payload", "headers", "last_error", "failures", "progress", "result"
+    return [[sum(len((getattr(job, name) or "").encode()) for name in fields) for job in page] for page in pages]
+
+
+@pytest.mark.parametrize("large", ["payload", "result", "error", "headers"])
+def test_pages_are_limited_by_bytes(sync_store: Any, large: str) -> None:
+    """Large jobs follow small ones, and are counted in bytes rather than characters. Contract: Q14."""
+    queue = sync_store.queue("mail", keep_done=60)
+    text, count = ("é" * 400_000, 7) if large in ("payload", "result") else ("x" * 60_000, 45)
+    spec = JobSpec(text if large == "payload" else 1, headers={"note": text} if large == "headers" else None)
+    ids = queue.enqueue_many([0] * 15 + [spec] * count + [0])
+    for job in [queue.claim_one() for _ in ids][15:-1] if large in ("result", "error") else ():
+        assert job.ack(text) if large == "result" else job.fail(text)
+
+    def read(next_page: Callable[[Any], tuple[list[Any], Any]]) -> list[list[Any]]:
+        pages, cursor = [], None
+        while not pages or cursor is not None:
+            page, cursor = next_page(cursor)
+            pages.append([getattr(job, "row", job) for job in page])
+        assert sorted(job.id for page in pages for job in page) == ids
+        assert all(sum(sizes[:-1]) < rules.PAGE_BYTES for sizes in page_sizes(pages))
+        return pages
+
+    list_jobs = partial(queue.context.engine.list_jobs, RowFilter(), 1_000)
+    for pages in read(list_jobs), read(lambda after: list_jobs(after, True)):
+        assert len(pages) > 1
+        assert all(sum(sizes) >= rules.PAGE_BYTES for sizes in page_sizes(pages[:-1]))
+    assert (len(read(lambda after: list_jobs(after, False, True))) == 1) == (large in ("payload", "result"))
+    read(lambda after: sync_store.session.engine.transfer.dump("job", after, 1_000))
+    assert [job.id for job in queue.jobs(limit=len(ids) - 1)] == ids[:-1]
+
+
+def test_jobs_larger_than_a_page_are_listed_and_changed(rota_url: str, clock: ManualClock) -> None:
+    """Contract: Q14."""
+    with rota.open(rota_url, clock=clock, max_payload_bytes=2 * rules.PAGE_BYTES) as store:
+        queue, text = store.queue("mail"), "x" * rules.PAGE_BYTES
+        ids = queue.enqueue_many([text, text, "small"])
+
+        assert [job.payload for job in queue.jobs()] == [job.payload for job in queue.peek()] == [text, text, "small"]
+        assert queue.update(where=JobFilter(), priority=1).ids == ids
+        assert all(queue.claim_one().fail("broken") for _ in ids)
+        assert queue.redrive(where=DeadLetterFilter()).ids == ids
+        assert queue.purge() == len(ids)
+
+
+def test_a_jobs_checkpoints_are_dumped_in_pages(sync_store: Any) -> None:
+    """Contract: Q14."""
+    queue = sync_store.queue("mail")
+    saved = [(job_id, f"signal:{name}") for job_id in queue.enqueue_many([1, 2]) for name in "abcd"]
+    for job_id, name in saved:
+        queue.context.engine.signal(job_id, name, "x" * 800_000)
+
+    dumped, cursor = [], None
+    while not dumped or cursor is not None:
+        page, cursor = sync_store.session.engine.transfer.dump("checkpoint", cursor, 1_000)
+        assert sum(len(row.value) for row in page[:-1]) < rules.PAGE_BYTES
+        dumped += [(row.job_id, row.name) for row in page]
+    assert sorted(dumped) == saved
+
+
+def test_search_stops_early_and_goes_on(sync_store: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The newest matches come first, whichever queue has them, and none comes twice. Contract: W6."""
+    monkeypatch.setattr(key_search, "_PAGE_SIZE", 2)
+    keyed = []
+    for name, others in ("small", 0), ("large", 30), ("small", 0):
+        queue = sync_store.queue(name, keep_done=60)
+        keyed.append(queue.enqueue(1, unique_key="key"))
+        assert queue.claim_one().ack()
+        queue.enqueue_many([2] * others)
+        queue.ack_batch(queue.claim_batch(n=30))
+
+    results = [sync_store.search("key")]
+    while results[-1].next is not None:
+        results.append(sync_store.search("key", after=results[-1].next))
+
+    assert [[match.job for match in each] for each in results] == [keyed[2:], [], [keyed[1], keyed[0]]]
 
 
 def test_groups_are_paginated(queue: Any, clock: ManualClock) -> None:

@@ -121,8 +121,6 @@ def redrive_document(result: RedriveResult) -> dict[str, Any]:
 class Purge(JobAction):
     """Delete jobs in any state, with their descendants."""
 
-    reads_payloads = False
-
     @property
     def requirement(self) -> str:
         return f"not found in state {self.selection.state}" if self.selection.state else "not found"
@@ -166,7 +164,6 @@ class Cancel(JobAction):
 
     force: bool = False
 
-    reads_payloads = False
     equal_states = ("pending", "processing")
     max_audit_entries = 100  # They are all that tells a cancelled job from one that has succeeded.
 

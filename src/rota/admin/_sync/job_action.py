@@ -46,7 +46,7 @@ class JobAction(Action):
     equal_states: ClassVar[tuple[State, ...]] = ()
     """States between which a confirmed job may move, and still be changed."""
 
-    reads_payloads: ClassVar[bool] = True
+    reads_payloads: ClassVar[bool] = False
     """Whether `leave_out` needs whole jobs. If not, the plan's cost does not depend on their size."""
 
     @property

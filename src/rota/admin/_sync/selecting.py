@@ -1,18 +1,14 @@
 # Generated from _async/selecting.py by tools/generate.py. Do not edit.
-"""Finding the queues of a selection, and a page of its jobs."""
+"""Finding the queues of a selection."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 
 from rota.client._sync import paging
-from rota.client.bound_queue import BoundQueue
 from rota.client.selection import Selection
 from rota.client.stores import Store
-from rota.model.rows import JobRow
 
-_SAMPLE_SIZE = 200
-_MAX_SAMPLES = 50
 _MAX_LOOKUPS = 10
 
 
@@ -33,17 +29,3 @@ def locate(store: Store, selection: Selection) -> dict[str, list[int] | None]:
         if job := store.get_job(job_id):
             by_queue[job.queue].append(job_id)
     return dict(by_queue)
-
-
-def page(queue: BoundQueue, selection: Selection, limit: int, after: int | None, newest_first: bool) -> paging.Page:
-    """Return up to `limit` selected jobs for a list, at a cost that does not grow with the queue."""
-    where = selection.engine_filter
-    if selection.is_exact:
-        return paging.page(queue, where, limit, after, newest_first)
-    found: list[JobRow] = []
-    for _ in range(_MAX_SAMPLES):
-        jobs, after = paging.sample(queue, where, _SAMPLE_SIZE, after, newest_first)
-        found += (job for job in jobs if selection.accepts(queue, job))
-        if len(jobs) < _SAMPLE_SIZE or after is None or len(found) > limit:
-            break
-    return paging.Page([queue.record(job) for job in found[:limit]], found[limit - 1].id if found[limit:] else after)

@@ -34,8 +34,12 @@ def has_worker(queue: Queue, workers: Sequence[WorkerRecord], now: float, *, run
     if any(queue.name in worker.queues and not worker.lost for worker in workers):
         return True
     lost = {worker.id for worker in workers if worker.lost}
-    jobs = queue.jobs("processing", limit=_LEASE_SAMPLE_SIZE, newest_first=True) if running else []
-    if any(job.worker_id not in lost and (job.claim_expires_at or now) >= now for job in jobs):
+    where = RowFilter("processing")
+    jobs = (paging.sample(queue.context, where, _LEASE_SAMPLE_SIZE, newest_first=True)).jobs if running else []
+    if any(
+        job.worker_id not in lost and (job.claim_expires_at is None or seconds(job.claim_expires_at) >= now)
+        for job in jobs
+    ):
         return True
     engine = queue.context.session.engine
     if runtime.call(engine, engine.notes.get, consumers.note_name(queue.name)):
@@ -59,7 +63,7 @@ def current_workers(store: Store) -> list[WorkerRecord]:
     abandoned = {name for worker in workers if worker.lost for name in worker.queues}
     leases, unfinished = defaultdict[str | None, list[RunningJob]](list), set()
     for name in abandoned | {queue.name for queue in store.overview() if queue.running and queue.name in served}:
-        rows, cursor = paging.sample(store.queue(name).context, RowFilter("processing"), _MAX_LEASES, None, False)
+        rows, cursor = paging.sample(store.queue(name).context, RowFilter("processing"), _MAX_LEASES)
         for row in rows:
             if (row.claim_expires_at or now) >= now or row.worker_id in lost:
                 leases[row.worker_id].append(RunningJob(row.id, name, row.name, seconds(row.claimed_at or now)))

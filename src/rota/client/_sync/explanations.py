@@ -6,7 +6,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from rota.client import conversions, timelines
-from rota.client._sync import blocks, fleet, mismatches, progress, repairs, runtime, workflows
+from rota.client._sync import blocks, fleet, mismatches, paging, progress, repairs, runtime, workflows
 from rota.client.ambient import Block
 from rota.client.bound_queue import BoundQueue
 from rota.client.subjects import Subjects
@@ -17,7 +17,7 @@ from rota.model.history import Stored
 from rota.model.rows import ExplainInput, JobRow, RowFilter
 from rota.records import Explanation, Step
 
-_SAMPLE_PAGE_SIZE = 100
+_SAMPLE_SIZE = 100
 
 
 def explain(block: Block | None, context: BoundQueue, job_id: int | None, group: str | None) -> Explanation:
@@ -85,7 +85,7 @@ def _unfinished_nodes(context: BoundQueue, stored: Stored) -> list[str]:
 def _earliest_job(context: BoundQueue, group: str, now: int) -> JobRow | None:
     """Pick a job to represent a group that has none ready: the next one due, or else a running one."""
     for where in RowFilter("pending", group), RowFilter("processing", group):
-        rows, _ = runtime.call(context.session.engine, context.engine.list_jobs, where, _SAMPLE_PAGE_SIZE, None)
+        rows, _ = paging.sample(context, where, _SAMPLE_SIZE)
         if rows:
             return min(rows, key=lambda row: (rules.is_expired(row.expires_at, now), row.run_at))
     return None

@@ -23,7 +23,8 @@ def search_failures(queue: BoundQueue, selection: Selection, *, retrying: bool) 
     latest: dict[str, tuple[int, int, str]] = {}
     is_capped = False
     for part in filters if retrying else [where]:
-        for jobs in paging.select(queue, replace(selection, where=part, by_failure=True), newest_first=True):
+        failed = replace(selection, where=part, by_failure=True)
+        for jobs in paging.select(queue, failed, newest_first=True, brief=True):
             for job in jobs:
                 if job.state == "processing" and job.attempts < 2:  # Its first attempt has not failed yet.
                     continue

@@ -16,6 +16,7 @@ from rota.client.open_store import OpenStore
 from rota.client.selection import Selection
 from rota.model import checkpoints, messages, rules
 from rota.model.rows import WORKFLOW_STATES, JobRow, RowFilter, State, WorkflowState
+from rota.records import JobRecord
 
 Feature = Literal["version", "inbox", "step-options"]
 
@@ -44,8 +45,13 @@ class WorkflowFilter:
         return cls(Selection(None, RowFilter(WORKFLOW_STATES[state] if state else None)))
 
 
-def page(session: OpenStore, where: WorkflowFilter, limit: int, before: int | None) -> paging.Page:
-    """Return a page of workflows, newest first. This examines 10,000 at most, and no jobs without checkpoints."""
+def page(
+    session: OpenStore, where: WorkflowFilter, limit: int, before: int | None, *, brief: bool = False
+) -> paging.Page[JobRecord]:
+    """Return a page of workflows, newest first. This examines 10,000 at most, and no jobs without checkpoints.
+
+    With `brief`, the jobs have no payloads or results.
+    """
     session.check_open()
     engine, states = session.engine, [where.jobs.where.state] if where.jobs.where.state else WORKFLOW_STATES.values()
     found: dict[int, tuple[BoundQueue, JobRow]] = {}  # A job is found twice if its state changes between two calls.
@@ -57,8 +63,8 @@ def page(session: OpenStore, where: WorkflowFilter, limit: int, before: int | No
                 by_queue[name].append(job_id)
         for (name, ids), state in itertools.product(by_queue.items(), states):
             queue = BoundQueue(session, name)
-            for row in _scan(queue, where, state, sorted(ids), limit + 1):
-                found[row.id], limit = (queue, row), paging.page_size([row], limit)
+            for row in _scan(queue, where, state, sorted(ids), limit + 1, brief):
+                found[row.id] = queue, row._replace(payload="", result=None) if brief else row
                 while len(found) > limit + 1:
                     del found[min(found)]
                 if row.id not in found:
@@ -70,10 +76,12 @@ def page(session: OpenStore, where: WorkflowFilter, limit: int, before: int | No
     return paging.Page(jobs, jobs[-1].id if len(found) > limit else before)
 
 
-def _scan(queue: BoundQueue, where: WorkflowFilter, state: State, ids: list[int], limit: int) -> Iterator[JobRow]:
+def _scan(
+    queue: BoundQueue, where: WorkflowFilter, state: State, ids: list[int], limit: int, brief: bool
+) -> Iterator[JobRow]:
     is_narrowed = where.signal is not None or where.uses
     selection = replace(where.jobs, where=where.jobs.where._replace(state=state), limit=None if is_narrowed else limit)
-    for rows in paging.select(queue, selection, ids, newest_first=True):
+    for rows in paging.select(queue, selection, ids, newest_first=True, brief=brief):
         if where.uses:
             rows = _using(queue, rows, where.uses)
         waits = _values(queue, rows, rules.WAITING_CHECKPOINT) if where.signal else {}

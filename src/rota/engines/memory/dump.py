@@ -21,6 +21,7 @@ from rota.model.dump import (
     DumpedRate,
     DumpKind,
     GroupClaim,
+    record_size,
 )
 from rota.model.rows import CheckpointRow, JobOptions, convert
 
@@ -35,8 +36,9 @@ class MemoryDump:
     def dump(self, kind: DumpKind, after: Any, limit: int) -> tuple[list[Any], Any]:
         # The cursor carries a snapshot, so that each page does not rescan the store.
         records, start = after or (self._run(lambda store: list(_DUMPERS[kind](store))), 0)
-        end = start + limit
-        return records[start:end], (records, end) if end < len(records) else None
+        page, _ = rules.take_page(records[start : start + limit], record_size)
+        end = start + len(page)
+        return page, (records, end) if end < len(records) else None
 
     def load(self, kind: DumpKind, records: Sequence[Any]) -> None:
         def load_all(store: StoreState) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import get_args
 
@@ -47,11 +47,13 @@ def list_jobs(
 
 def page(candidates: Iterator[Job], where: RowFilter, limit: int, brief: bool) -> tuple[list[JobRow], int | None]:
     """Like `list_jobs`, given the result of `scan`."""
-    rows = []
+    rows: list[JobRow] = []
+    size = 0
     for examined, job in enumerate(candidates, start=1):
         if matches(job, where):
             rows.append(_without_values(job.to_row()) if brief else job.to_row())
-        if len(rows) == limit or examined == rules.SEARCH_LIMIT:
+            size += rules.job_size(rows[-1])
+        if len(rows) == limit or size >= rules.PAGE_BYTES or examined == rules.SEARCH_LIMIT:
             return rows, job.id
     return rows, None
 
@@ -128,6 +130,11 @@ def groups(store: StoreState, queue: QueueState, limit: int, after: str | None, 
     names = queue.pauses.keys() if paused else queue.pauses.keys() | queue.groups.keys()
     page = heapq.nsmallest(limit, (name for name in names if name is not None and (after is None or name > after)))
     return [_group_row(queue, queue.groups.get(name) or Group(name, priority=0)) for name in page]
+
+
+def paused_among(store: StoreState, queue: QueueState, groups: Sequence[str]) -> set[str]:
+    """Return those of the groups that are paused."""
+    return {group for group in groups if group in queue.pauses}
 
 
 def largest_groups(store: StoreState, queue: QueueState, limit: int) -> list[GroupRow]:

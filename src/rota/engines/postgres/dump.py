@@ -52,6 +52,14 @@ _PAGES: dict[DumpKind, tuple[tuple[Any, ...], str]] = {
         ORDER BY 1, 2 LIMIT %s""",
     ),
 }
+_JOB_SIZE = " + ".join(f"coalesce(octet_length({field}), 0)" for field in rules.SIZED_FIELDS)
+# For the kinds that can be large, the size of each record on a page, which takes no reading of its values.
+_SIZES: dict[DumpKind, str] = {
+    "job": f"SELECT {_JOB_SIZE} FROM {{schema}}.all_jobs WHERE (queue, id) > (%s, %s) ORDER BY queue, id LIMIT %s",
+    "checkpoint": """SELECT octet_length(value) FROM {schema}.checkpoints
+        WHERE (job_id, queue, name) > (%s, %s, %s) ORDER BY job_id, queue, name LIMIT %s""",
+    "batch": "SELECT coalesce(octet_length(callback), 0) FROM {schema}.batches WHERE id > %s ORDER BY id LIMIT %s",
+}
 _LOADS: dict[DumpKind, str] = {
     "job": f"SELECT {{schema}}.load_jobs(now, {JSON}) FROM clock",
     "checkpoint": f"SELECT {{schema}}.load_checkpoints({JSON})",
@@ -93,6 +101,10 @@ class PostgresDump:
     @read_operation
     def dump(self, kind: DumpKind, after: Any, limit: int) -> Steps[tuple[list[Any], Any]]:
         start, query = _PAGES[kind]
+        if kind in _SIZES:
+            sizes = yield Statement(_SIZES[kind], slow=True), (*(after or start), limit)
+            fitting, is_full = rules.take_page(sizes, sum)
+            limit = len(fitting) if is_full else limit
         rows = yield Statement(_WITH_CLOCK + query, slow=True), (self._now(), *(after or start), limit)
         decode = _decode_job if kind == "job" else RECORD_TYPES[kind]
         records: list[Any] = [decode(*row[len(start) :]) for row in rows]

@@ -1,10 +1,11 @@
 """Deleting a job, or asking it to stop."""
 
+from collections.abc import Mapping
 from typing import Any
 
 from rota.engines.sqlite import admin, checkpoints, finish, placement
-from rota.engines.sqlite.database import Database
-from rota.engines.sqlite.rows import HAS_VALID_LEASE, StoredQueue, get_live_job
+from rota.engines.sqlite.database import Database, to_json
+from rota.engines.sqlite.rows import HAS_VALID_LEASE, IDS, StoredQueue, get_live_job
 from rota.model import rules
 from rota.model.checkpoints import CANCEL, NO_VALUE, STARTED
 from rota.model.rows import CheckpointRow
@@ -23,10 +24,15 @@ _SELECT = f"""
 
 def request_cancel(db: Database, queue: StoredQueue, job_id: int, force: bool = False, is_child: bool = False) -> bool:
     """Cancel a job, and return False if it stays finished."""
-    row = db.first(_SELECT.format(where="id = :id"), id=job_id, queue_id=queue.id, limit=1)
-    action = None if row is None else _decide(row, force=force, is_child=is_child)
-    _apply(db, queue, {job_id: action})
-    return action is not None
+    return request_cancels(db, queue, {job_id: is_child}, force)[0]
+
+
+def request_cancels(db: Database, queue: StoredQueue, jobs: Mapping[int, bool], force: bool) -> list[bool]:
+    """Like `request_cancel` for several jobs, given as IDs with `is_child`."""
+    rows = db.all(_SELECT.format(where=f"id IN {IDS}"), ids=to_json(list(jobs)), queue_id=queue.id, limit=len(jobs))
+    actions = {row[0]: _decide(row, force=force, is_child=jobs[row[0]]) for row in reversed(rows)}
+    _apply(db, queue, actions)
+    return [actions.get(job_id) is not None for job_id in jobs]
 
 
 def cancel_children(db: Database, queue: StoredQueue, batch_id: int, after: int) -> tuple[list[int], int | None]:

@@ -268,6 +268,11 @@ def list_groups(
     return [_describe_group(db, queue, name) for name in names]
 
 
+def paused_among(db: Database, queue: StoredQueue, groups: Sequence[str]) -> set[str]:
+    """Return those of the groups that are paused."""
+    return {group for group in groups if get_pause(db, queue, group)}
+
+
 def largest_groups(db: Database, queue: StoredQueue, limit: int) -> list[GroupRow]:
     """Return the groups with the most jobs that are due. This reads every grouped job, but blocks no writer."""
     rows = db.all(

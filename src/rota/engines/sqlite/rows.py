@@ -1,5 +1,6 @@
 """Row types and SQL fragments shared by the operations."""
 
+import sqlite3
 from functools import partial
 from typing import Literal, NamedTuple
 
@@ -43,6 +44,8 @@ class LiveJob(NamedTuple):
 
 
 IDS = "(SELECT value FROM json_each(:ids))"
+# Only `octet_length` measures a value without reading it.
+BYTE_LENGTH = "octet_length({})" if sqlite3.sqlite_version_info >= (3, 43) else "length(CAST({} AS BLOB))"
 NOT_EXPIRED = "(expires_at IS NULL OR expires_at > :now)"
 HAS_VALID_LEASE = "stage = 'active' AND token IS NOT NULL AND valid_until >= :now"
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from rota.engines.sqlite.database import MAX_INTEGER, Database, to_json
 from rota.engines.sqlite.rows import (
     BRIEF_ROWS,
+    BYTE_LENGTH,
     EXPIRED_LEASES,
     FINISHED_ROW,
     IDS,
@@ -74,14 +75,34 @@ def list_jobs(
 ) -> tuple[list[JobRow], int | None]:
     """Return a page of matching jobs and the next page's cursor."""
     job_ids, cursor = find_ids(db, queue, where, limit, after, newest_first)
+    # Measure first, because a query on the application's connection cannot be stopped halfway.
+    sizes = dict(db.all(_select_sizes(brief=brief), ids=to_json(job_ids)))
+    page, _ = rules.take_page(job_ids, sizes.__getitem__)
+    rows = db.all(_select_rows(brief=brief), ids=to_json(page))
+    return list(map(JobRow._make, sorted(rows, reverse=newest_first))), cursor if page == job_ids else page[-1]
+
+
+def _select_rows(*, brief: bool) -> str:
     live, finished = BRIEF_ROWS if brief else (LIVE_ROW, FINISHED_ROW)
-    rows = db.all(
-        f"""SELECT {live} FROM rota_jobs WHERE id IN {IDS}
+    return f"""SELECT {live} FROM rota_jobs WHERE id IN {IDS}
         UNION ALL
-        SELECT {finished} FROM rota_finished_jobs WHERE id IN {IDS}""",
-        ids=to_json(job_ids),
-    )
-    return list(map(JobRow._make, sorted(rows, reverse=newest_first))), cursor
+        SELECT {finished} FROM rota_finished_jobs WHERE id IN {IDS}"""
+
+
+def _select_sizes(*, brief: bool) -> str:
+    """Return a query for the ID and the `rules.job_size` of each row of `_select_rows`."""
+    common = _total_size("headers", "last_error", "progress")
+    live, finished = f"{common} + {_total_size('failures')}", common
+    if not brief:
+        live += f" + (SELECT {_total_size('payload')} FROM rota_payloads WHERE job_id = rota_jobs.id)"
+        finished = _total_size(*rules.SIZED_FIELDS)
+    return f"""SELECT id, {live} FROM rota_jobs WHERE id IN {IDS}
+        UNION ALL
+        SELECT id, {finished} FROM rota_finished_jobs WHERE id IN {IDS}"""
+
+
+def _total_size(*columns: str) -> str:
+    return " + ".join(f"coalesce({BYTE_LENGTH.format(column)}, 0)" for column in columns)
 
 
 def find_ids(

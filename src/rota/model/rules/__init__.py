@@ -9,6 +9,7 @@ from rota.model.rules.constants import *
 from rota.model.rules.lifecycle import *
 from rota.model.rules.limits import *
 from rota.model.rules.options import *
+from rota.model.rules.pages import *
 from rota.model.rules.statistics import *
 from rota.model.rules.unique_keys import *
 from rota.model.rules.updates import *

@@ -19,7 +19,8 @@ async def workflow_list(context: Context) -> Page:
     states = get_args(WorkflowState)
     state = cast("WorkflowState | None", context.choice("state", states))
     where = workflow_lists.WorkflowFilter.in_state(state)
-    page = await workflow_lists.page(context.store.session, where, _PAGE_SIZE, cursor(context.integer("after")))
+    after = cursor(context.integer("after"))
+    page = await workflow_lists.page(context.store.session, where, _PAGE_SIZE, after, brief=True)
     values = {
         "state": state,
         "states": states,

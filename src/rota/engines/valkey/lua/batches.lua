@@ -200,19 +200,17 @@ function api.list_batches(_, request)
     return util.map(refs, function(ref) return util.named_reply(batches.get(util.to_id(ref))) end)
 end
 
--- Deletes the pending members and the callback, and returns the number of members.
--- Request: id
+-- Deletes the callback and one page of the pending members. Returns their number and the next cursor.
+-- Request: id, after
 function api.cancel_batch(_, request)
     local batch = batches.get(request.id)
     if not batch then
-        return 0
+        return {0, false}
     end
-    local queue, callback_queue, pending = queues.open(batch.prefix), queues.open(batch.callback_prefix), {}
-    for _, job in ipairs(batches.load_members(queue, batch)) do
-        if jobs.is_pending(job) then
-            locks.check_job(queue, job)
-            pending[#pending + 1] = job
-        end
+    local queue, callback_queue = queues.open(batch.prefix), queues.open(batch.callback_prefix)
+    local pending, cursor = queries.scan_to_delete(queue, {batch = request.id, state = 'pending'}, request.after)
+    for _, job in ipairs(pending) do
+        locks.check_job(queue, job)
     end
     local callback = batch.callback_id and jobs.find(callback_queue, batch.callback_id)
     if callback and jobs.is_pending(callback) then
@@ -223,7 +221,7 @@ function api.cancel_batch(_, request)
         update(batch)
     end
     lifecycle.delete_members(queue, pending)
-    return #pending
+    return {#pending, cursor}
 end
 
 -- Cancels one page of the callbacks that would join a group, and returns the next cursor.

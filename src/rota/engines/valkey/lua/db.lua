@@ -60,6 +60,21 @@ function db.get_many(key, fields)
     return values
 end
 
+-- Counts the strings in a list as read by this call, and returns the list.
+function db.count_bytes(values)
+    for i = 1, #values do
+        if type(values[i]) == 'string' then
+            context.bytes_read = context.bytes_read + #values[i]
+        end
+    end
+    return values
+end
+
+-- Returns whether the call has read as much as one page may have.
+function db.is_page_full()
+    return context.bytes_read >= context.page_bytes
+end
+
 -- Reads a MessagePack table from a hash. Returns false if the field does not exist.
 function db.get_table(key, field)
     local encoded = db.call('HGET', key, field)

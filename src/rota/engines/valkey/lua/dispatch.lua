@@ -16,6 +16,8 @@ function dispatch(name, keys, args, is_read_only)
         queues = {},
         job_options = {},
         buffers = {},
+        bytes_read = 0,
+        page_bytes = request.page_bytes or PAGE_BYTES,
         is_read_only = is_read_only,
         is_dry_run = is_read_only,
     }
@@ -49,7 +51,8 @@ end
 -- Every command that the library needs, with its minimum number of arguments after the key.
 local REQUIRED_COMMANDS = {
     EXISTS = 0, GET = 0, SET = 1, UNLINK = 0,
-    HDEL = 1, HEXISTS = 1, HGET = 1, HGETALL = 0, HMGET = 1, HSCAN = 1, HSET = 2, HVALS = 0,
+    HDEL = 1, HEXISTS = 1, HGET = 1, HGETALL = 0, HKEYS = 0, HMGET = 1, HSCAN = 1, HSET = 2, HSTRLEN = 1,
+    HVALS = 0,
     ZADD = 2, ZCARD = 0, ZCOUNT = 2, ZRANGE = 2, ZRANGEBYLEX = 2, ZRANGEBYSCORE = 2, ZREM = 1,
     ZREVRANGEBYLEX = 2, ZREVRANGEBYSCORE = 2, ZSCORE = 1,
 }

@@ -24,6 +24,8 @@ local DEFAULT_ATTEMPTS, UNSET_ATTEMPTS = 3, 1 - 2 ^ 31
 -- A call blocks the whole server, so long operations work in chunks of this many jobs.
 local SCAN_LIMIT = 1000
 local CHUNK_SIZE = 500
+-- Copying values is what takes the time with large jobs, so a call also stops at this size. Mirrors rota.model.rules.
+local PAGE_BYTES = 2 * 1024 * 1024
 
 -- Job states, mirrored in records.py. PARKED is a transport message that was nacked with a delay: it is reported as
 -- pending, but blocks its group like a running job. The last three are dead letters.
