@@ -19,6 +19,7 @@ CLASSES += ["StoredLease", "StoredTransport", "StoreOperations"]
 REPLACEMENTS = {f"Async{name}": name for name in CLASSES} | {
     "_async": "_sync",
     "aapply_hooks": "apply_hooks",
+    "async_store": "stores",
     "asynccontextmanager": "contextmanager",
     "AsyncExitStack": "ExitStack",
     "enter_async_context": "enter_context",

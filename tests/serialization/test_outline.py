@@ -1,9 +1,10 @@
-"""Values that the encoder accepts by their outline alone."""
+"""Values that the encoder accepts by their outline alone, or because they are plain."""
 
 from __future__ import annotations
 
 import dataclasses
 import datetime
+import json
 from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -14,8 +15,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import rota
-from rota.serialization.nested import ValidationError
+from rota.serialization import plain
+from rota.serialization.codecs import to_json
 from rota.serialization.outline import Outline
+from rota.serialization.paths import ValidationError
 from rota.serialization.typed import Serializer
 
 
@@ -72,6 +75,18 @@ def test_an_outline_changes_neither_the_text_nor_the_error(value):
             expected = outcome(serializer, value)
 
         assert outcome(serializer, value) == expected
+
+
+PLAIN_TYPES = [Any, dict, list[int | None], list[float], list[bool | str], dict[str, list[Any]], list[int] | list[str]]
+PLAIN = [(plain.shape_of(annotation), Serializer(annotation)) for annotation in PLAIN_TYPES]
+
+
+@given(st.one_of(VALUES, st.lists(SCALARS, max_size=1)))
+def test_a_plain_value_needs_no_round_trip(value):
+    for shape, serializer in PLAIN:
+        if plain.is_plain(value, shape):
+            assert repr(serializer.decode(to_json(value))) == repr(value)
+            assert json.loads(serializer.encode(value)) == value
 
 
 def test_a_change_to_an_items_payload_is_stored():

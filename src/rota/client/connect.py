@@ -5,13 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Any
 
-from rota.client._async.runtime import run_blocking
 from rota.client.open_store import OpenStore, Random
-from rota.client.stores import AsyncStore, Store
+from rota.client.stores import Store
 from rota.client.urls import StoreUrl, Target
 from rota.serialization.codecs import MAX_PAYLOAD_BYTES, Codec
 from rota.utils.clock import Clock
+from rota.utils.imports import LazyModule
 from rota.utils.redaction import hides_locals
+
+if TYPE_CHECKING:
+    from rota.client import async_store
+    from rota.client._async import runtime
+else:
+    async_store = LazyModule("rota.client.async_store")
+    runtime = LazyModule("rota.client._async.runtime")
 
 
 @hides_locals
@@ -92,15 +99,15 @@ class PendingStore:
 
     def __init__(self, connect: Callable[[], OpenStore]) -> None:
         self._connect = hides_locals(connect)
-        self._store: AsyncStore | None = None
+        self._store: async_store.AsyncStore | None = None
 
-    async def _open(self) -> AsyncStore:
-        return AsyncStore(await run_blocking(self._connect))
+    async def _open(self) -> async_store.AsyncStore:
+        return async_store.AsyncStore(await runtime.run_blocking(self._connect))
 
-    def __await__(self) -> Generator[Any, None, AsyncStore]:
+    def __await__(self) -> Generator[Any, None, async_store.AsyncStore]:
         return self._open().__await__()
 
-    async def __aenter__(self) -> AsyncStore:
+    async def __aenter__(self) -> async_store.AsyncStore:
         self._store = await self._open()
         return self._store
 

@@ -22,7 +22,8 @@ from pydantic.fields import FieldInfo
 from pydantic_core import to_jsonable_python
 
 from rota.serialization.codecs import JSON
-from rota.serialization.nested import children, find_models, find_objects, format_path
+from rota.serialization.nested import children, find_models, find_objects
+from rota.serialization.paths import format_path
 
 Model = type[pydantic.BaseModel]
 EMPTY_FACTORIES = (list, dict, set)

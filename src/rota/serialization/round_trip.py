@@ -12,7 +12,8 @@ from typing import Any
 
 import pydantic
 
-from rota.serialization.nested import SCALARS, SEQUENCES, Path, ValidationError, children, each_child, find_models
+from rota.serialization.nested import SCALARS, SEQUENCES, children, each_child, find_models
+from rota.serialization.paths import Path, ValidationError
 from rota.serialization.unions import Unions
 from rota.utils.validation import describe_multiple_values
 

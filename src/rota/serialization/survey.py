@@ -13,7 +13,8 @@ from uuid import UUID
 import pydantic
 
 from rota.serialization.budget import MAX_SHRINKAGE, SMALL, FindBudget
-from rota.serialization.nested import TABLE_PROBLEM, Path, ValidationError, check_depth, children, format_path, is_table
+from rota.serialization.nested import TABLE_PROBLEM, check_depth, children, is_table
+from rota.serialization.paths import Path, ValidationError, format_path
 
 _FIXED_SIZE = frozenset({type(None), bool, float, date, datetime, time, timedelta, UUID})
 

@@ -18,7 +18,7 @@ from itertools import combinations
 from typing import Any, NamedTuple
 
 from rota.serialization import schemas
-from rota.serialization.nested import Path
+from rota.serialization.paths import Path
 
 _OBJECTS = ("model", "dataclass", "typed-dict")
 _UNIONS = ("union", "tagged-union")

@@ -1,4 +1,4 @@
-"""The parts of argument conversion that do not need pydantic. The rest is in `signature`."""
+"""Argument conversion for a task that is known only by name. `signature` has that for the others."""
 
 from __future__ import annotations
 

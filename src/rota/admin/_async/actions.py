@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from rota.admin.plans import Advice, Outcome, Plan
 from rota.admin.selection import Scope
-from rota.client.stores import AsyncStore
+from rota.client.async_store import AsyncStore
 from rota.engines.base.bulk import in_chunks
 from rota.errors import RotaError
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from rota.admin.status import removal_label
-from rota.client.stores import AsyncStore
+from rota.client.async_store import AsyncStore
 from rota.records import AuditEntry
 
 _PAGE_SIZE = 200  # An entry has up to 1,000 job IDs.

@@ -26,9 +26,9 @@ from rota.admin.selection import Scope
 from rota.admin.status import state_label
 from rota.client._async import paging, workflows
 from rota.client._async.descendants import Reach, find_descendants
+from rota.client.async_store import AsyncStore
 from rota.client.bound_queue import BoundQueue
 from rota.client.selection import Selection, died_at
-from rota.client.stores import AsyncStore
 from rota.errors import PayloadError
 from rota.model.rows import JobRow, State
 from rota.utils.formatting import format_count, pluralize

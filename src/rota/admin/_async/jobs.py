@@ -11,8 +11,8 @@ from rota.admin.plans import Advice, Outcome, Plan
 from rota.admin.selection import Scope
 from rota.client._async import cancellation, deletion, runtime, workflows
 from rota.client._async.descendants import Reach
+from rota.client.async_store import AsyncStore
 from rota.client.bound_queue import BoundQueue
-from rota.client.stores import AsyncStore
 from rota.engines.base.bulk import bulk_step, in_chunks
 from rota.model import checkpoints, rules
 from rota.model.rows import JobRow, RowFilter

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from rota.admin._async.audit import find_removals
 from rota.admin.status import Status, job_status, missing_status
 from rota.client._async import runtime
-from rota.client.stores import AsyncStore
+from rota.client.async_store import AsyncStore
 from rota.model.schedule_runs import ManualRun
 from rota.records import JobRecord, Schedule
 from rota.utils.units import seconds

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from rota.admin.plans import Refused
 from rota.client._async import runtime
-from rota.client.stores import AsyncStore
+from rota.client.async_store import AsyncStore
 from rota.utils.validation import is_padded
 
 

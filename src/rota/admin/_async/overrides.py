@@ -13,7 +13,7 @@ from rota.admin.selection import Scope
 from rota.client import conversions, options
 from rota.client._async import runtime
 from rota.client._async.store import check_override
-from rota.client.stores import AsyncStore
+from rota.client.async_store import AsyncStore
 from rota.model.rows import Override
 from rota.records import GroupOverride
 from rota.utils import validation

@@ -14,8 +14,8 @@ from rota.admin.plans import Advice, Outcome, Plan, Refused, describe_place
 from rota.admin.selection import Scope
 from rota.client import conversions
 from rota.client._async import runtime
+from rota.client.async_store import AsyncStore
 from rota.client.options import given
-from rota.client.stores import AsyncStore
 from rota.model import declared_limits, rows, rules
 from rota.utils import units, validation
 from rota.utils.commands import Command

@@ -8,8 +8,8 @@ from rota.admin._async.actions import Action
 from rota.admin.plans import Outcome, Plan, Refused
 from rota.admin.selection import Scope
 from rota.client._async import reruns
+from rota.client.async_store import AsyncStore
 from rota.client.bound_queue import BoundQueue
-from rota.client.stores import AsyncStore
 from rota.model.checkpoints import describe, label
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 
 from rota.client._async import paging
+from rota.client.async_store import AsyncStore
 from rota.client.selection import Selection
-from rota.client.stores import AsyncStore
 
 _MAX_LOOKUPS = 10
 

@@ -8,7 +8,7 @@ from rota.admin._async.actions import Action
 from rota.admin.plans import Advice, Outcome, Plan, Refused
 from rota.admin.selection import Scope
 from rota.client._async import fleet
-from rota.client.stores import AsyncStore
+from rota.client.async_store import AsyncStore
 from rota.records import Pause
 from rota.utils.commands import Command
 from rota.utils.formatting import format_time, pluralize

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from rota.client._async import paging, runtime
 from rota.client._async.queue import AsyncQueue
-from rota.client.stores import AsyncStore
+from rota.client.async_store import AsyncStore
 from rota.model import consumers, rules
 from rota.model.rows import RowFilter
 from rota.records import RunningJob, WorkerRecord

@@ -10,8 +10,8 @@ from rota.client.bound_queue import BoundQueue
 from rota.client.selection import Selection, died_at
 from rota.model import rules
 from rota.model.rows import ErrorGroupRow
-from rota.records import ErrorGroup
 from rota.utils.tracebacks import error_cause
+lazy from rota.records import ErrorGroup
 
 
 async def search_failures(queue: BoundQueue, selection: Selection, *, retrying: bool) -> list[ErrorGroup]:
