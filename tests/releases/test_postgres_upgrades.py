@@ -165,7 +165,7 @@ def test_only_the_first_releases_own_functions_are_dropped(old_url: str, admin: 
     functions = admin.execute(
         "SELECT proname, pronargs FROM pg_proc WHERE proname IN ('claim', 'save_checkpoint', 'settle') ORDER BY 1"
     )
-    assert functions.fetchall() == [("claim", 10), ("settle", 1)]
+    assert sorted(functions) == [("claim", 10), ("claim", 11), ("settle", 1)]
 
 
 @pytest.mark.long

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable
+from itertools import cycle
 from typing import Any
 
 import pytest
@@ -227,6 +228,37 @@ def test_prefetch_stops_before_a_last_attempt(engine: Engine, queue: Any, group:
     assert (queue.get_job(ids[2]).attempts, queue.get_job(ids[2]).releases) == (0, 0)
     assert claim(1, prefetch=1) == ids[2:4]
     assert claim(0, prefetch=9) == ids[4:]
+
+
+@pytest.mark.parametrize("groups", [[None], ["a"], ["a", "b"]])
+def test_claim_ends_with_the_job_that_reaches_its_byte_limit(engine: Engine, queue: Any, groups: list[Any]) -> None:
+    """Contract: Q4."""
+    # The limit counts UTF-8 bytes, whether or not the engine compresses the payloads or reads them separately.
+    sizes = [10, 10, 20_000, 10, 10, 10, 10, 50_000, 10, 10]
+    ids = queue.enqueue_many(JobSpec("é" * (size // 2 - 1), group=group) for size, group in zip(sizes, cycle(groups)))
+
+    def claim(n: int, max_bytes: int) -> list[int]:
+        result = engine.queue("mail", {}).claim(ClaimRequest("worker", n, prefetch=10 - n, max_bytes=max_bytes))
+        assert all(len(each.payload.encode()) == sizes[ids.index(each.id)] for each in result.claims)
+        return [each.id for each in result.claims]
+
+    assert claim(10, max_bytes=20_020) == ids[:3]
+    assert (queue.get_job(ids[3]).state, queue.get_job(ids[3]).attempts) == ("pending", 0)
+    assert claim(1, max_bytes=11) == ids[3:5]
+    assert claim(0, max_bytes=20) == ids[5:7]
+    assert claim(10, max_bytes=1) == ids[7:8]
+    assert claim(10, max_bytes=21) == ids[8:]
+
+
+def test_exchange_obeys_the_byte_limit(engine: Engine, store: Any) -> None:
+    """Contract: Q4, K1."""
+    ids = store.queue("ordered", ordered=True).enqueue_many(JobSpec("x" * 98, group=group) for group in "abcabc")
+    queue = engine.queue("ordered", {})
+    heads = queue.claim(ClaimRequest("worker", 3)).claims
+
+    states, result = queue.exchange(heads, ClaimRequest("worker", 3, max_bytes=200))
+
+    assert (list(states), [each.id for each in result.claims]) == (["done"] * 3, ids[3:5])
 
 
 @pytest.mark.parametrize("grouped", [False, True])

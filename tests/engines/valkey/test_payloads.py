@@ -21,7 +21,7 @@ def server():
 
 @pytest.fixture
 def queues(server, request):
-    """Yield a queue, a proxy, and the same queue through that proxy, whose latest claim had a large payload."""
+    """Yield a queue, a proxy, and the same queue through that proxy, whose connection is already open."""
     with rota.open(server.url()) as direct, proxy(server.url()) as network, rota.open(network.url) as proxied:
         queue, consumer = direct.queue(request.node.name), proxied.queue(request.node.name)
         queue.enqueue(LARGE)
@@ -43,7 +43,7 @@ def test_only_large_payloads_take_a_second_round_trip(queues):
         reads.append(sum(b"HMGET" in request for request in requests))
 
     assert received == payloads
-    assert reads == [1, 1, 1, 0, 0, 1]
+    assert reads == [1, 1, 0, 0, 1, 1]
 
 
 def test_a_job_that_is_deleted_before_its_payload_is_read_is_left_out(queues):

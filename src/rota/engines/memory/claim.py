@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
@@ -25,7 +26,7 @@ def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimR
     dead_ids = _dead_letter_exhausted(store, queue) if queue.exhausted else []
     capacity = limits.capacity(store, queue, request.total)
     claims: list[Claim] = []
-    skip_suspects = request.suspects == "none"
+    skip_suspects, bytes_left = request.suspects == "none", request.max_bytes or math.inf
     while len(claims) < capacity and (job := queue.first_ready(request.min_priority, skip_suspects=skip_suspects)):
         # Jobs beyond `request.n` are prefetched, and wait in the worker. A last attempt must not be one of them: if the
         # worker crashed, the job would be dead-lettered without ever having started.
@@ -35,7 +36,8 @@ def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimR
             job.options = job.options._replace(keep_dead=request.keep_dead)
         visibility = request.visibility or job.options.visibility
         claims.append(_lease(queue, job, store.next_id(), request.worker_id, visibility))
-        if request.suspects == "first" and claims[-1].is_suspect:
+        bytes_left -= claims[-1].payload_bytes
+        if bytes_left <= 0 or (request.suspects == "first" and claims[-1].is_suspect):
             break
     limits.consume(queue, len(claims))
     return ClaimResult(claims, dead_ids)

@@ -1,8 +1,8 @@
 """Reads the payloads of claimed jobs.
 
 Lua copies, hashes and garbage-collects every string that passes through it, which for a large payload costs the server
-more than the rest of the job. So after a claim of large payloads, the partition's next claim leaves them out, and they
-are read with a plain command. A job's payload cannot change while it is leased.
+more than the rest of the job. So a claim leaves large payloads out, and they are read with a plain command.
+A job's payload cannot change while it is leased.
 """
 
 from __future__ import annotations
@@ -18,8 +18,6 @@ from rota.errors import RotaError
 from rota.model.rows import Claim, Settlement
 
 HMGET = Statement("HMGET")
-LARGE_PAYLOAD_BYTES = 8 * 1024
-"""The mean size above which a second round trip is cheaper than Lua."""
 
 
 def attach(
@@ -35,10 +33,6 @@ def attach(
         return []
     if not payloads:
         payloads = yield from _read(keyspace, prefix, records)
-    if sum(map(len, filter(None, payloads))) > LARGE_PAYLOAD_BYTES * len(records):
-        keyspace.hints.has_large_payloads.add(prefix)
-    else:
-        keyspace.hints.has_large_payloads.discard(prefix)
     claims = []
     payloads.reverse()
     for record, last_error in zip(records, last_errors, strict=True):
