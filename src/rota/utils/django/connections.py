@@ -67,6 +67,8 @@ def remember_atomic_blocks() -> None:
 
 def find_job_atomic_block() -> str | None:
     """Return the alias of a database on which the running job has an `atomic` block open around the caller."""
+    if "django.db" not in sys.modules:
+        return None
     if alias := blocks.find_entered():
         return alias
     before = _depths_before_job.get({})
