@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
+from itertools import islice
+from operator import itemgetter
 
 import rota
 from rota.cli import output
 from rota.cli.context import CliContext
 from rota.client._sync import paging
+from rota.client.bound_queue import BoundQueue
 from rota.client.options import cursor
 from rota.client.selection import Selection
 from rota.records import JobRecord
 
 type ToRow = Callable[[JobRecord], output.Row]
+type _Entry = tuple[int, output.Row]
 
 
 def print_page(
@@ -30,30 +34,41 @@ def print_page(
 ) -> list[int]:
     """Print the first selected jobs of these queues, however far the search has to go, and return their IDs."""
     selection = replace(selection, limit=limit + 1)  # The extra job shows whether there is another page.
-    jobs = (
-        queue.context.record(row)
-        for queue in queues
-        for rows in paging.select(queue.context, selection, after=cursor(after), newest_first=newest_first)
-        for row in rows
-    )
-    first = heapq.nlargest if newest_first else heapq.nsmallest
-    found = first(limit + 1, ((job.id, _entry(ctx, job, to_row)) for job in jobs), key=lambda pair: pair[0])
-    _print(ctx, [entry for _, entry in found[:limit]], empty)
-    if len(found) > limit:
-        ctx.print_next_page("--after", found[limit - 1][0])
-    return [job_id for job_id, _ in found[:limit]]
+
+    def read(queue: BoundQueue) -> Iterable[_Entry]:
+        pages = paging.select(queue, selection, after=cursor(after), newest_first=newest_first)
+        return _to_entries(ctx, (queue.record(row) for rows in pages for row in rows), to_row)
+
+    entries = heapq.merge(*(read(queue.context) for queue in queues), key=itemgetter(0), reverse=newest_first)
+    ids = _print(ctx, islice(entries, limit), empty)
+    if ids and any(entries):
+        ctx.print_next_page("--after", ids[-1])
+    return ids
 
 
 def print_upcoming(ctx: CliContext, queues: Iterable[rota.Queue], to_row: ToRow, *, limit: int) -> None:
     """Print the jobs that each queue would deliver next."""
-    jobs = (queue.context.record(row) for queue in queues for row in queue.context.engine.peek(limit))
-    _print(ctx, [_entry(ctx, job, to_row) for job in jobs], "No jobs are ready.")
+    jobs = (job for queue in queues for job in paging.peek(queue.context, limit))
+    _print(ctx, _to_entries(ctx, jobs, to_row), "No jobs are ready.")
 
 
-def _entry(ctx: CliContext, job: JobRecord, to_row: ToRow) -> output.Row:
-    """Keep no more of a job than will be printed."""
-    return output.record_fields(job) if ctx.json else output.shorten(to_row(job))
+def _to_entries(ctx: CliContext, jobs: Iterable[JobRecord], to_row: ToRow) -> Iterable[_Entry]:
+    """Read jobs only as they are printed for JSON. For a table, read them now and keep just what it shows."""
+    if ctx.json:
+        return ((job.id, output.record_fields(job)) for job in jobs)
+    return [(job.id, output.shorten(to_row(job))) for job in jobs]
 
 
-def _print(ctx: CliContext, entries: list[output.Row], empty: str) -> None:
-    ctx.print_list(entries, lambda row: row, empty=empty)
+def _print(ctx: CliContext, entries: Iterable[_Entry], empty: str) -> list[int]:
+    ids = []
+
+    def rows() -> Iterator[output.Row]:
+        for job_id, row in entries:
+            ids.append(job_id)
+            yield row
+
+    if ctx.json:
+        output.print_json_list(rows())
+    else:
+        ctx.print_list(list(rows()), lambda row: row, empty=empty)
+    return ids

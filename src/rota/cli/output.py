@@ -14,7 +14,6 @@ import shutil
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import batched
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 import click
@@ -100,10 +99,17 @@ def _echo_stderr(text: str) -> None:
 
 def print_json(document: object) -> None:
     """Print a JSON document. Non-ASCII and control characters are escaped."""
-    # In pieces, because a list of large jobs would otherwise be in memory three times.
-    for pieces in batched(json.JSONEncoder(indent=2, default=json_default).iterencode(document), 100, strict=False):
-        click.echo("".join(pieces), nl=False)
-    click.echo()
+    click.echo(json.dumps(document, indent=2, default=json_default))
+
+
+def print_json_list(items: Iterable[object]) -> None:
+    """Like `print_json` for a list, without holding all of its items."""
+    separator = "["
+    for item in items:
+        text = json.dumps([item], indent=2, default=json_default)
+        click.echo(separator + text.removeprefix("[").removesuffix("\n]"), nl=False)
+        separator = ","
+    click.echo("[]" if separator == "[" else "\n]")
 
 
 def json_default(value: Any) -> object:

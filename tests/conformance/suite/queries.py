@@ -294,6 +294,7 @@ def test_jobs_larger_than_a_page_are_listed_and_changed(rota_url: str, clock: Ma
         ids = queue.enqueue_many([text, text, "small"])
 
         assert [job.payload for job in queue.jobs()] == [job.payload for job in queue.peek()] == [text, text, "small"]
+        assert store.url.startswith("memory") or queue.context.engine.peek(3)[1].payload is None
         assert queue.update(where=JobFilter(), priority=1).ids == ids
         assert all(queue.claim_one().fail("broken") for _ in ids)
         assert queue.redrive(where=DeadLetterFilter()).ids == ids
