@@ -1,4 +1,4 @@
-"""Validation of numbers, and conversion of times.
+"""Validation of numbers, and conversion of times and sizes.
 
 The public API uses seconds. Internally, times are integer microseconds, so that boundaries are exact and the same on
 every engine. Validators take the argument's name for their `TypeError` or `ValueError`.
@@ -126,3 +126,8 @@ def _safe_repr(value: object) -> str:
     except ValueError:
         # Python refuses to convert integers with thousands of digits.
         return f"an {type(value).__name__} with thousands of digits"
+
+
+def utf8_size(text: str) -> int:
+    """Return the length of text in UTF-8."""
+    return len(text) if text.isascii() else len(text.encode(errors="surrogatepass"))
