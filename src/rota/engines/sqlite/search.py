@@ -5,6 +5,7 @@ back short, with a cursor to continue from.
 """
 
 from collections.abc import Iterator
+from functools import cache
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -82,6 +83,7 @@ def list_jobs(
     return list(map(JobRow._make, sorted(rows, reverse=newest_first))), cursor if page == job_ids else page[-1]
 
 
+@cache
 def _select_rows(*, brief: bool) -> str:
     live, finished = BRIEF_ROWS if brief else (LIVE_ROW, FINISHED_ROW)
     return f"""SELECT {live} FROM rota_jobs WHERE id IN {IDS}
@@ -89,6 +91,7 @@ def _select_rows(*, brief: bool) -> str:
         SELECT {finished} FROM rota_finished_jobs WHERE id IN {IDS}"""
 
 
+@cache
 def _select_sizes(*, brief: bool) -> str:
     """Return a query for the ID and the `rules.job_size` of each row of `_select_rows`."""
     common = _total_size("headers", "last_error", "progress")
