@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-import json
 from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import pydantic
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 import rota
@@ -82,11 +81,12 @@ PLAIN = [(plain.shape_of(annotation), Serializer(annotation)) for annotation in 
 
 
 @given(st.one_of(VALUES, st.lists(SCALARS, max_size=1)))
+@example([1e-5])
 def test_a_plain_value_needs_no_round_trip(value):
     for shape, serializer in PLAIN:
         if plain.is_plain(value, shape):
             assert repr(serializer.decode(to_json(value))) == repr(value)
-            assert json.loads(serializer.encode(value)) == value
+            assert serializer.encode(value) == to_json(value)
 
 
 def test_a_change_to_an_items_payload_is_stored():

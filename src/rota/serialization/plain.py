@@ -51,7 +51,8 @@ def is_plain(value: Any, shape: Shape) -> bool:
     if kind is str:
         return is_utf8(value)
     if kind is float:
-        return math.isfinite(value)
+        # pydantic spells smaller numbers differently, and a schedule whose text differs counts as changed.
+        return bool(value == 0 or 1e-4 <= abs(value) < math.inf)
     return _is_small_and_plain(value, shape) if kind is list or kind is dict else True
 
 
