@@ -78,9 +78,11 @@ def test_the_search_does_not_change_the_value(annotation: Any, data: Any, expect
     assert deliver(annotation, data) == expected
 
 
-def test_a_value_without_unknown_members_is_validated_once() -> None:
+@pytest.mark.parametrize("neighbour", [dict, dict | list, Annotated[dict, pydantic.WrapValidator(or_none)]])
+def test_a_value_without_unknown_members_is_validated_once(neighbour: Any) -> None:
     calls = []
+    counted = Annotated[Line, pydantic.AfterValidator(lambda line: calls.append(line) or line)]
 
-    deliver(Annotated[Line, pydantic.AfterValidator(lambda line: calls.append(line) or line)], {"cents": 1})
+    deliver(tuple[counted, neighbour], [{"cents": 1}, {}])
 
     assert len(calls) == 1

@@ -99,10 +99,12 @@ class MemberFinder:
         return any(each["type"] in _OBJECTS and _drops_members(each) for each in schemas.walk(node, self._definitions))
 
     def _depends_on_forbid(self, node: _Node) -> bool:
-        if node["type"] != "union":
-            return node["type"] == "function-wrap" and _is_users(
-                node["function"]["function"]
-            )  # It may catch the error.
+        if node["type"] not in ("union", "function-wrap"):
+            return False
+        if not any(each["type"] in _OBJECTS for each in schemas.walk(node, self._definitions)):
+            return False
+        if node["type"] == "function-wrap":
+            return _is_users(node["function"]["function"])  # It may catch the error.
         rivals = [choice for choice in schemas.choices(node) if self._kinds(choice) & {*_OBJECTS, *_OPEN}]
         # Among classes, pydantic prefers the one that uses most of the data, which is the same one either way. But a
         # dict's members do not count, so it can lose to a class that drops some of them.
