@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import pydantic
 import pytest
@@ -30,6 +30,18 @@ class Parsed(BaseModel):
 
 class Raw(BaseModel):
     line: dict[str, int]
+
+
+class Flat(BaseModel):
+    total: int = Field(validation_alias=pydantic.AliasPath("line", "cents"))
+
+
+class Spot(NamedTuple):
+    cents: int = 0
+
+
+class Empty(BaseModel):
+    note: str = ""
 
 
 def or_none(value: Any, handler: Any) -> Any:
@@ -65,10 +77,15 @@ def test_an_unknown_member_is_refused(annotation: Any, data: Any) -> None:
     assert "Line has no such field" in deliver(annotation, data)
 
 
+def test_a_named_tuple_does_not_hide_an_unknown_member() -> None:
+    assert "Empty has no such field" in deliver(Empty | Spot, {"cents": 1})
+
+
 @pytest.mark.parametrize(
     ("annotation", "data", "expected"),
     [
         (tuple[Line, Lenient], [{"cents": 1}, NEWER], (Line(cents=1), Lenient(cents=1))),
+        (Flat | Parsed, {"line": NEWER}, Parsed(line=Line(cents=1))),
         (Parsed | Raw, {"line": NEWER}, Parsed(line=Line(cents=1))),
         (Annotated[Line | dict[str, int], Field(union_mode="left_to_right")], NEWER, Line(cents=1)),
         (Annotated[Line, pydantic.WrapValidator(or_none)], NEWER, Line(cents=1)),

@@ -92,7 +92,8 @@ class MemberFinder:
             self._skipped |= {
                 id(node) for node in nodes if node["type"] in ("list", "dict") and not self._can_drop(node)
             }
-        self.can_forbid = not any(_defeats_forbid(node) for node in nodes)
+        rivals = (each for node in nodes if node["type"] == "union" for each in schemas.walk(node, self._definitions))
+        self.can_forbid = not any(map(_defeats_forbid, nodes)) and not any(map(_miscounts_members, rivals))
         self.may_forbid_change_value = any(self._depends_on_forbid(node) for node in nodes)
 
     def _can_drop(self, node: _Node) -> bool:
@@ -252,6 +253,12 @@ def _have_distinct_tags(first: dict[str, list[Any]], second: dict[str, list[Any]
 def _defeats_forbid(node: _Node) -> bool:
     """`OnErrorOmit` swallows the error, and a model's `Iterable` is validated only when it is consumed."""
     return node.get("on_error") in ("omit", "default") or node.get("type") == "generator" or _extra(node) == "allow"
+
+
+def _miscounts_members(node: _Node) -> bool:
+    """A union prefers the choice that uses most members, but pydantic's count omits these ways of reading one."""
+    alias = node.get("validation_alias")
+    return node.get("type") in ("named-tuple", "arguments") or isinstance(alias, list)
 
 
 def _has_own_format(node: _Node) -> bool:
