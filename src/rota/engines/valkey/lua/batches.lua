@@ -177,18 +177,18 @@ function api.reopen_batch(queue, request)
     update(batch)
 end
 
--- Deletes the members of these batches that are done and have no checkpoints, and returns each batch's count.
+-- Deletes the members of these batches that are done and have no checkpoints, as far as one call may, and returns
+-- each batch's count.
 -- Request: ids
 function api.purge_children(queue, request)
     return util.map(request.ids, function(id)
-        local count = 0
-        for _, job in ipairs(batches.load_members(queue, {id = id})) do
-            if job.state == DONE and not job.has_checkpoints then
-                lifecycle.delete(queue, job)
-                count = count + 1
-            end
+        local page = jobs.take_freeable(queue, util.filter(batches.load_members(queue, {id = id}), function(job)
+            return job.state == DONE and not job.has_checkpoints
+        end))
+        for _, job in ipairs(page) do
+            lifecycle.delete(queue, job)
         end
-        return count
+        return #page
     end)
 end
 
@@ -200,16 +200,18 @@ function api.list_batches(_, request)
     return util.map(refs, function(ref) return util.named_reply(batches.get(util.to_id(ref))) end)
 end
 
--- Deletes the callback and one page of the pending members. Returns their number and the next cursor.
--- Request: id, after
+-- Deletes the callback and the pending members, and returns their number and whether some are left. That is so only if
+-- they are very large, because a worker can start a member between two calls.
+-- Request: id
 function api.cancel_batch(_, request)
     local batch = batches.get(request.id)
     if not batch then
         return {0, false}
     end
     local queue, callback_queue = queues.open(batch.prefix), queues.open(batch.callback_prefix)
-    local pending, cursor = queries.scan_to_delete(queue, {batch = request.id, state = 'pending'}, request.after)
-    for _, job in ipairs(pending) do
+    local pending = util.filter(batches.load_members(queue, batch), jobs.is_pending)
+    local page = jobs.take_freeable(queue, pending)
+    for _, job in ipairs(page) do
         locks.check_job(queue, job)
     end
     local callback = batch.callback_id and jobs.find(callback_queue, batch.callback_id)
@@ -220,8 +222,8 @@ function api.cancel_batch(_, request)
         cancel_callback(batch)
         update(batch)
     end
-    lifecycle.delete_members(queue, pending)
-    return {#pending, cursor}
+    lifecycle.delete_members(queue, page)
+    return {#page, #page < #pending}
 end
 
 -- Cancels one page of the callbacks that would join a group, and returns the next cursor.

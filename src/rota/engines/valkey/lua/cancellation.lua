@@ -117,7 +117,16 @@ function api.cancel_children(queue, request)
     for i, job in ipairs(members) do
         if actions[i] == 'delete' then
             unstarted[#unstarted + 1] = job
-        elseif actions[i] and actions[i] ~= 'dead_letter' then
+        end
+    end
+    local page = jobs.take_freeable(queue, unstarted)
+    if #page < #unstarted then
+        -- Only delete, and repeat the page. The members that are left keep the batch from finishing in between.
+        lifecycle.delete_members(queue, page)
+        return {live, request.after}
+    end
+    for i, job in ipairs(members) do
+        if actions[i] and actions[i] ~= 'delete' and actions[i] ~= 'dead_letter' then
             apply(queue, job, actions[i])
             live[#live + 1] = job.id
         end

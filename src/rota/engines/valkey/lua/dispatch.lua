@@ -17,6 +17,7 @@ function dispatch(name, keys, args, is_read_only)
         job_options = {},
         buffers = {},
         bytes_read = 0,
+        bytes_freed = 0,
         page_bytes = request.page_bytes or PAGE_BYTES,
         is_read_only = is_read_only,
         is_dry_run = is_read_only,

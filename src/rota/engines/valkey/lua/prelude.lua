@@ -26,6 +26,8 @@ local SCAN_LIMIT = 1000
 local CHUNK_SIZE = 500
 -- Copying values is what takes the time with large jobs, so a call also stops at this size. Mirrors rota.model.rules.
 local PAGE_BYTES = 2 * 1024 * 1024
+-- Freeing values takes time too, but much less.
+local MAX_FREED_BYTES = 16 * PAGE_BYTES
 
 -- Job states, mirrored in records.py. PARKED is a transport message that was nacked with a delay: it is reported as
 -- pending, but blocks its group like a running job. The last three are dead letters.
