@@ -7,6 +7,7 @@ from operator import attrgetter
 
 from rota.model.rows import JobRow
 from rota.model.rules.constants import PAGE_BYTES
+from rota.utils.units import utf8_size
 
 SIZED_FIELDS = "payload", "headers", "last_error", "failures", "progress", "result"
 """The fields of a job that can be large."""
@@ -16,8 +17,7 @@ _sized_values = attrgetter(*SIZED_FIELDS)
 
 def text_size(values: Iterable[object]) -> int:
     """Return the total size in bytes of the strings among `values`."""
-    texts = [value for value in values if isinstance(value, str)]
-    return sum([len(text if text.isascii() else text.encode(errors="surrogatepass")) for text in texts])
+    return sum([utf8_size(value) for value in values if isinstance(value, str)])
 
 
 def job_size(job: JobRow) -> int:
@@ -25,17 +25,12 @@ def job_size(job: JobRow) -> int:
     return text_size(_sized_values(job))
 
 
-def take_page[T](items: Iterable[T], size: Callable[[T], int]) -> tuple[list[T], bool]:
-    """Take items until they total `PAGE_BYTES`, and tell whether they do. The first is taken however large it is."""
+def take_page[T](items: Iterable[T], size: Callable[[T], int], max_bytes: int = PAGE_BYTES) -> tuple[list[T], bool]:
+    """Take items until they total `max_bytes`, and tell whether they do. The first is taken however large it is."""
     page, total = [], 0
     for item in items:
         page.append(item)
         total += size(item)
-        if total >= PAGE_BYTES:
+        if total >= max_bytes:
             return page, True
     return page, False
-
-
-def is_full_page(jobs: Iterable[JobRow]) -> bool:
-    """Return whether the size of these jobs ends a page."""
-    return sum(map(job_size, jobs)) >= PAGE_BYTES
