@@ -24,12 +24,14 @@ class ThreadExecutor(Executor):
     def submit(self, execution: Execution, on_done: DoneCallback) -> None:
         """Run the job in a pool thread."""
         try:
-            self._threads.submit(partial(self._work, execution, on_done))
+            self._threads.submit(partial(self._work, [execution], on_done))
         except RuntimeError as error:
             self._on_fatal(error)
             on_done(execution, Decision("release"))
 
-    def _work(self, execution: Execution | None, on_done: DoneCallback) -> None:
+    def _work(self, first: list[Execution], on_done: DoneCallback) -> None:
+        # The pool keeps this call's arguments for as long as jobs keep coming, which must not include a payload.
+        execution: Execution | None = first.pop()
         while execution is not None:
             decision = execution.context.run(execute, execution, self._events, execution.handler.run)
             execution = on_done(execution, decision)
