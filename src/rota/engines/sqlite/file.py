@@ -147,7 +147,10 @@ class DatabaseFile:
         connection.execute(f"PRAGMA fullfsync = {int(self.durability == 'full')}")
         connection.execute("PRAGMA checkpoint_fullfsync = ON")
         connection.execute("PRAGMA wal_autocheckpoint = 0")  # See `wal`.
-        connection.execute("PRAGMA cache_size = -16000")  # KiB
+        # Deleting a large payload reads all of its pages, which soon fill a cache of any size. So ours is small. Only
+        # a transaction's changed pages may exceed it, since spilling those can write them twice. Both are in KiB.
+        connection.execute("PRAGMA cache_size = -4000")
+        connection.execute("PRAGMA cache_spill = -16000")
         connection.execute("PRAGMA temp_store = MEMORY")
         connection.execute("PRAGMA secure_delete = OFF")
         connection.execute("PRAGMA foreign_keys = ON")  # For the application's statements on `tx.connection`.
