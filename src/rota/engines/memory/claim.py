@@ -16,7 +16,7 @@ from rota.model.checkpoints import MAX_CLAIMED_BYTES, MAX_CLAIMED_NAMES
 from rota.model.rows import Claim, ClaimRequest, ClaimResult, JobRow, NextDue
 from rota.serialization.codecs import to_json
 from rota.utils import forks
-from rota.utils.validation import utf8_size
+from rota.utils.units import utf8_size
 
 
 def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimResult:

@@ -19,7 +19,7 @@ from rota.engines.postgres.parameters import (
 from rota.errors import LeaseLost
 from rota.model.rows import Claim, Settled, Settlement
 from rota.utils import tracebacks
-from rota.utils.validation import utf8_size
+from rota.utils.units import utf8_size
 
 ACK = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.ack(%s, %s, {BIGINTS}, {BIGINTS}, %s)")
 SETTLE = Statement(f"SELECT o_lost, o_skipped, o_exhausted FROM {{schema}}.settle_jobs(%s, %s, {JSON}, %s, %s, %s)")
