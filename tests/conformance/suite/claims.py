@@ -251,7 +251,7 @@ def test_claim_ends_with_the_job_that_reaches_its_byte_limit(engine: Engine, que
 
 
 def test_exchange_obeys_the_byte_limit(engine: Engine, store: Any) -> None:
-    """Contract: Q4, K1."""
+    """Contract: Q4."""
     ids = store.queue("ordered", ordered=True).enqueue_many(JobSpec("x" * 98, group=group) for group in "abcabc")
     queue = engine.queue("ordered", {})
     heads = queue.claim(ClaimRequest("worker", 3)).claims
