@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["rota.records"]
+
 from dataclasses import replace
 
 from rota.client import conversions
@@ -10,8 +12,8 @@ from rota.client.bound_queue import BoundQueue
 from rota.client.selection import Selection, died_at
 from rota.model import rules
 from rota.model.rows import ErrorGroupRow
+from rota.records import ErrorGroup
 from rota.utils.tracebacks import error_cause
-lazy from rota.records import ErrorGroup
 
 
 async def search_failures(queue: BoundQueue, selection: Selection, *, retrying: bool) -> list[ErrorGroup]:
