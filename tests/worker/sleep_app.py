@@ -12,7 +12,7 @@ import rota
 
 url, log, mode, seconds, grace, visibility = sys.argv[1:]
 app = rota.App(url)
-app.queue("q", concurrency=20, visibility=float(visibility))
+app.queue("q", concurrency=4 if mode == "process" else 20, visibility=float(visibility))
 
 
 def track(what: str) -> None:
@@ -63,7 +63,7 @@ if __name__ == "__main__":
 
     logging.basicConfig(level=logging.INFO, stream=sys.stderr)
     if mode != "blocking":
-        # On a busy machine, twenty child processes need longer to exit than the worker would wait.
+        # On a busy machine, the child processes may need longer to exit than the worker would wait.
         rota.worker.worker.CLEANUP_TIMEOUT = 60
         rota.worker.worker.SHUTDOWN_TIMEOUT = 70
     app.run(grace=None if grace == "None" else float(grace))

@@ -44,27 +44,33 @@ KINDS = [
 ]
 
 
-def twenty_jobs(store: rota.Store) -> rota.Queue:
+def slots_in(mode: str) -> int:
+    """Return the concurrency of `sleep_app.py`. A child process takes about a second of CPU time to start."""
+    return 4 if mode == "process" else 20
+
+
+def queue_with_jobs(store: rota.Store, count: int = 20) -> rota.Queue:
     queue = store.queue("q", max_attempts=1)
-    queue.enqueue_many(sleep_jobs(range(20)))
+    queue.enqueue_many(sleep_jobs(range(count)))
     return queue
 
 
 @pytest.mark.parametrize(("engine", "mode"), KINDS, indirect=["engine"])
 def test_sigterm_lets_running_jobs_finish(store: rota.Store, start: Callable[..., WorkerProcess], mode: str) -> None:
-    queue = twenty_jobs(store)
+    slots = slots_in(mode)
+    queue = queue_with_jobs(store, slots)
     # Processes start one after the other.
     program = start(mode, 4 if mode == "process" else 1.5, FOREVER)
-    until(lambda: len(program.events("start")) == 20)
-    queue.enqueue_many(sleep_jobs(range(20, 25)))
+    until(lambda: len(program.events("start")) == slots)
+    queue.enqueue_many(sleep_jobs(range(slots, slots + 5)))
     program.send(signal.SIGTERM)
     assert program.wait() == 0
     ended = program.events("end")
-    assert len(ended) >= 20
+    assert len(ended) >= slots
     assert sorted(ended) == sorted(program.events("start"))
     assert program.events("returned") == [""]
     jobs = queue.claim_batch("next", 99)
-    assert len(jobs) + len(ended) == 25
+    assert len(jobs) + len(ended) == slots + 5
     assert all(job.attempts == 1 for job in jobs)
     assert queue.stats().dead == 0
 
@@ -84,9 +90,10 @@ def test_sigterm_lets_running_jobs_finish(store: rota.Store, start: Callable[...
 def test_jobs_are_released_after_the_grace_period(
     store: rota.Store, start: Callable[..., WorkerProcess], mode: str, number: int
 ) -> None:
-    queue = twenty_jobs(store)
+    slots = slots_in(mode)
+    queue = queue_with_jobs(store, slots)
     program = start(mode, FOREVER, 0.5)
-    until(lambda: len(program.events("start")) >= (1 if mode == "blocking" else 20))
+    until(lambda: len(program.events("start")) >= (1 if mode == "blocking" else slots))
     time.sleep(0.2)
     program.send(number)
     assert program.wait() == 0
@@ -95,14 +102,14 @@ def test_jobs_are_released_after_the_grace_period(
     assert b"never retrieved" not in program.stderr
     assert (b"handler_abandoned queue=q job_id=" in program.stderr) == (mode in ("blocking", "thread"))
     jobs = queue.claim_batch("next", 99)
-    assert len(jobs) == 20
+    assert len(jobs) == slots
     assert all(job.attempts == 1 for job in jobs)
 
 
 @pytest.mark.long
 @SQLITE
 def test_second_signal_ends_the_grace_period(store: rota.Store, start: Callable[..., WorkerProcess]) -> None:
-    queue = twenty_jobs(store)
+    queue = queue_with_jobs(store)
     program = start("async", FOREVER, None)
     until(lambda: len(program.events("start")) == 20)
     program.send(signal.SIGTERM)

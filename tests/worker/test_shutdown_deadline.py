@@ -74,13 +74,31 @@ def start(tmp_path: Path) -> Iterator[Start]:
         worker.communicate()
 
 
+def time_without_a_cpu(process: int | str) -> float:
+    """Return the seconds that a process's main thread has spent runnable, but waiting for a CPU."""
+    statistics = Path(f"/proc/{process}/schedstat")
+    return int(statistics.read_text().split()[1]) / 1e9 if statistics.exists() else 0
+
+
 def stop(worker: subprocess.Popen[str]) -> tuple[int, str]:
-    """Send SIGTERM, and return the exit status and the log."""
-    started_at = time.monotonic()
+    """Send SIGTERM, and return the exit status and the log.
+
+    After the deadline, a script still has to finalize the interpreter. That needs little CPU time, but a busy machine
+    can stretch it to seconds. So the time that the worker or this test waits for a CPU does not count.
+    """
+
+    def now() -> float:
+        return time.monotonic() - max(time_without_a_cpu(process) - before[process] for process in before)
+
+    before = {process: time_without_a_cpu(process) for process in (worker.pid, "thread-self")}
+    started_at = now()
     worker.send_signal(signal.SIGTERM)
+    # Leave the worker a zombie, whose statistics can still be read.
+    until(lambda: os.waitid(os.P_PID, worker.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT))
+    duration = now() - started_at
     _, log = worker.communicate(timeout=WAIT_TIMEOUT)
     # The templates in `deploy` allow five more seconds.
-    assert time.monotonic() - started_at < 0.5 + SHUTDOWN_TIMEOUT + 5
+    assert duration < 0.5 + SHUTDOWN_TIMEOUT + 5
     return worker.returncode, log
 
 
