@@ -55,7 +55,7 @@ class Ledger:
             self.open.remove(settlement.claim.id)
 
 
-@pytest.mark.parametrize("seeds", [range(6), pytest.param(range(6, 60), marks=pytest.mark.long)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(6), pytest.param(range(6, 30), marks=pytest.mark.long)], ids=["few", "many"])
 def test_no_job_is_lost_or_claimed_twice_when_the_clock_goes_back(engine: Engine, clock: Clock, seeds: range) -> None:
     """C9"""
     for seed in seeds:

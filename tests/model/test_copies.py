@@ -35,15 +35,16 @@ def engines(clock: Clock, warm_postgres_url: str, valkey_url: str) -> Iterator[d
         yield {name: stack.enter_context(temporary_engine(name, clock, urls.get(name, ""))) for name in ENGINES}
 
 
-@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 30), marks=pytest.mark.long)], ids=["few", "many"])
+@pytest.mark.parametrize("rounds", [range(2), pytest.param(range(2, 9), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
 @pytest.mark.parametrize("source_name", ENGINES)
 def test_stopped_store_can_be_copied(
-    engines: dict[str, Engine], clock: Clock, source_name: str, transport: bool, seeds: range
+    engines: dict[str, Engine], clock: Clock, source_name: str, transport: bool, rounds: range
 ) -> None:
     """Contract: M1, M2."""
     source = engines.pop(source_name)
-    for seed in seeds:
+    # Each source gets other traces, since every trace reaches the remaining engines as a copy.
+    for seed in (number * len(ENGINES) + ENGINES.index(source_name) for number in rounds):
         print(f"seed {seed}")  # pytest shows this if the test fails.
         trace = StoppedTrace(seed, transport=transport)
         checker = Checker(source, clock, trace.options)

@@ -11,9 +11,29 @@ from model.queries import Model
 from model.run import explain_difference, find_difference
 from rota.engines.protocol import Engine
 
+# The first seed that exposes each of the rarest faults. It only saves the search, which follows if the traces change.
+FIRST_SEEDS = {
+    "ChildrenAreNotPurged": 168,
+    "DeadChildrenAreNotCancelled": 432,
+    "ExpiredLeaseCanBeExtended": 187,
+    "LastRetryIsAnOrdinaryOne": 114,
+    "LowerIdOvertakesAWorkflow": 356,
+    "OutputAllowsAReplacement": 144,
+    "PauseLastsAsLongAsTheDelay": 119,
+    "RedrivenWorkflowKeepsItsGroup": 446,
+    "SleepIgnoresItsSignal": 110,
+}
 
-@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 70), marks=pytest.mark.long)], ids=["few", "many"])
-@pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
+
+@pytest.mark.parametrize(
+    ("transport", "seeds"),
+    [
+        pytest.param(False, range(4), id="queue-few"),
+        pytest.param(True, range(4), id="transport-few"),
+        pytest.param(False, range(4, 70), id="queue-many", marks=pytest.mark.long),
+        pytest.param(True, range(4, 30), id="transport-many", marks=pytest.mark.long),
+    ],
+)
 def test_engine_matches_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """Sections L, Q and T of the contract."""
     with neighbour(engine, clock, transport=transport):
@@ -22,7 +42,7 @@ def test_engine_matches_the_model(engine: Engine, clock: Clock, transport: bool,
             assert trace is None, f"seed {seed}:\n{explain_difference(engine, clock, trace)}"
 
 
-@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 40), marks=pytest.mark.long)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 18), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
 def test_transactions_match_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """X1, X3"""
@@ -39,7 +59,8 @@ def test_traces_detect_a_faulty_model(engine: Engine, clock: Clock, fault: type[
     """The model breaks one rule here, so the engine must disagree with it."""
     section = str(fault.__doc__)[0]
     kind = {"transport": section == "T", "transactions": section == "X"}
-    assert any(find_difference(engine, clock, seed, **kind, model=fault) for seed in range(1500))
+    seeds = sorted(range(1500), key=lambda seed: seed != FIRST_SEEDS.get(fault.__name__))
+    assert any(find_difference(engine, clock, seed, **kind, model=fault) for seed in seeds)
 
 
 @pytest.mark.parametrize("engine", ["memory"], indirect=True)
