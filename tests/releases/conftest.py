@@ -1,10 +1,10 @@
 from __future__ import annotations
 
+import fcntl
 import json
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from functools import cache
 from pathlib import Path
 
 import psycopg
@@ -18,9 +18,21 @@ HERE = Path(__file__).parent
 
 
 @pytest.fixture(scope="session")
-def check_out(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
-    """Returns a folder with the source and the reference of a release."""
-    return cache(lambda version: history.check_out(version, tmp_path_factory.mktemp("release")))
+def check_out(tmp_path_factory: pytest.TempPathFactory, pytestconfig: pytest.Config) -> Callable[[str], Path]:
+    """Returns a folder with the source and the reference of a release. xdist's workers share it, and its bytecode."""
+    root = tmp_path_factory.getbasetemp()
+    if hasattr(pytestconfig, "workerinput"):
+        root = root.parent
+
+    def check_out(version: str) -> Path:
+        folder = root / f"release-{version}"
+        with (root / "release.lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not folder.exists():
+                history.check_out(version, tmp_path_factory.mktemp("release")).rename(folder)
+        return folder
+
+    return check_out
 
 
 @pytest.fixture(scope="session")

@@ -103,17 +103,18 @@ def test_commands_and_options_remain(last_release: Path) -> None:
     assert before - command_lines(ROOT) == set()
 
 
-@pytest.mark.parametrize(
-    ("file", "old", "new"),
-    [
-        ("client/connect.py", "    rng: Random | None = None,\n", ""),
-        ("client/_sync/queue.py", "def run_now(", "def start_now("),
-        ("errors.py", "self.job_locked =", "self.locked ="),
-        ("tasks/workflows/definitions.py", "class StepFailed(Fail)", "class StepFailed(Exception)"),
-    ],
-)
-def test_a_removal_is_noticed(last_release: Path, tmp_path: Path, file: str, old: str, new: str) -> None:
-    path = shutil.copytree(last_release / "src", tmp_path / "src") / "rota" / file
-    path.write_text(path.read_text(encoding="utf-8").replace(old, new), encoding="utf-8")
+def test_removals_are_noticed(last_release: Path, tmp_path: Path) -> None:
+    """They share a comparison, because loading the two packages takes seconds."""
+    removals = {
+        "rng": ("client/connect.py", "    rng: Random | None = None,\n", ""),
+        "run_now": ("client/_sync/queue.py", "def run_now(", "def start_now("),
+        "job_locked": ("errors.py", "self.job_locked =", "self.locked ="),
+        "StepFailed": ("tasks/workflows/definitions.py", "class StepFailed(Fail)", "class StepFailed(Exception)"),
+    }
+    package = shutil.copytree(last_release / "src", tmp_path / "src") / "rota"
+    for file, old, new in removals.values():
+        (package / file).write_text((package / file).read_text(encoding="utf-8").replace(old, new), encoding="utf-8")
 
-    assert python_breakages(last_release, tmp_path)
+    breakages = "\n".join(python_breakages(last_release, tmp_path))
+
+    assert [name for name in removals if not re.search(rf"\b{name}\b", breakages)] == [], breakages

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import random
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from functools import partial
 from itertools import product
@@ -20,7 +20,7 @@ from rota.testing import ManualClock
 from support.studio import Studio
 
 from . import applications, contents
-from .history import COMMITS
+from .history import VERSION
 
 HERE = Path(__file__).parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit())
@@ -89,10 +89,15 @@ def assert_same(release: str, old_url: str, new_url: str, *, fill_old: Fill | No
         raise
 
 
-@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
-@pytest.mark.parametrize(
-    "release", [pytest.param(name, marks=[pytest.mark.long] if "dev" in name else []) for name in RELEASES]
-)
+def cases(releases: Iterable[str], *engines: str) -> list[Any]:
+    """Combine releases with engines. Each case takes seconds, so all but the last release on SQLite are long."""
+    return [
+        pytest.param(*case, marks=[] if case == (VERSION, "sqlite") else [pytest.mark.long])
+        for case in product(releases, engines)
+    ]
+
+
+@pytest.mark.parametrize(("release", "engine"), cases(RELEASES, "sqlite", "postgresql", "valkey"))
 def test_snapshot_behaves_like_a_new_store(release: str, engine: str, old_url: str, url: str) -> None:
     new_url = f"{url}&prefix=new" if engine == "valkey" else url
 
@@ -101,17 +106,15 @@ def test_snapshot_behaves_like_a_new_store(release: str, engine: str, old_url: s
 
 @pytest.mark.parametrize(
     ("release", "engine"),
-    [
-        *product(RELEASES, ["sqlite"]),
-        *(pytest.param(*case, marks=pytest.mark.long) for case in product(COMMITS, ["memory", "postgresql", "valkey"])),
-    ],
+    # An export's format is read above the engines, so the others only import the last release's.
+    cases(RELEASES, "sqlite") + cases([VERSION], "memory", "postgresql", "valkey"),
 )
 def test_export_imports_like_a_new_one(
     release: str, engine: str, url: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     others = {
         "memory": url.replace("?", "-new?"),
-        "sqlite": f"sqlite:///{tmp_path}/new.db",
+        "sqlite": f"sqlite:///{tmp_path}/new.db?durability=normal",
         "valkey": f"{url}&prefix=new",
     }
     new_url = others.get(engine) or request.getfixturevalue("empty_postgres_url")
