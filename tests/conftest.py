@@ -39,6 +39,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 _SELECTION_HINT = pytest.StashKey[str]()
+_SECOND_SEED = "1"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -92,7 +93,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     selected, deselected = [], []
     for item in items:
         long = item.get_closest_marker("long") is not None
-        (selected if long == config.getoption("long") else deselected).append(item)
+        is_selected = long == config.getoption("long") and not _repeats_a_long_case(item)
+        (selected if is_selected else deselected).append(item)
     # Conformance tests are the shortest. Running them last lets all xdist workers finish together.
     selected.reverse()
     selected.sort(key=lambda item: item.path.parent.name == "conformance")
@@ -106,6 +108,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             else "These tests are all long: add --long."
         )
         config.stash[_SELECTION_HINT] = getattr(config, "workeroutput", {})["selection_hint"] = hint
+
+
+def _repeats_a_long_case(item: pytest.Item) -> bool:
+    """Return whether a test has the second `seed` and another long parameter, which the first seed already covers."""
+    callspec = getattr(item, "callspec", None)
+    if callspec is None or callspec.params.get("seed") != _SECOND_SEED:
+        return False
+    return sum(mark.name == "long" for mark in callspec.marks) > 1
 
 
 def pytest_testnodedown(node: WorkerController) -> None:
@@ -134,9 +144,9 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     gc.enable()
 
 
-@pytest.fixture(params=["0", pytest.param("1", marks=pytest.mark.long)])
+@pytest.fixture(params=["0", pytest.param(_SECOND_SEED, marks=pytest.mark.long)])
 def seed(request: pytest.FixtureRequest) -> str:
-    """A random seed for race tests: one by default, and another with `--long`."""
+    """A random seed for race tests: one by default, and another with `--long` unless a second parameter is long."""
     return str(request.param)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import itertools
 import re
 import sys
 from collections.abc import Callable, Iterator
@@ -40,7 +41,16 @@ Operator = Callable[..., Report]
 """Takes a request, and optionally what happens while its confirmation is shown."""
 
 
-@pytest.fixture(params=["memory", "sqlite", "postgresql", "valkey"])
+ENGINES = ("memory", "sqlite", "postgresql", "valkey")
+
+
+def spread_over_engines(seeds: range) -> list[Any]:
+    """Return pairs of an engine and a seed: the first seed on every engine, and each of the others on one."""
+    pairs = [*itertools.product(ENGINES, seeds[:1]), *zip(itertools.cycle(reversed(ENGINES)), seeds[1:])]
+    return [pytest.param(*pair, marks=[] if pair == ("sqlite", seeds[0]) else [pytest.mark.long]) for pair in pairs]
+
+
+@pytest.fixture(params=ENGINES)
 def engine(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 

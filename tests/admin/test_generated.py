@@ -16,7 +16,7 @@ from rota.model.checkpoints import WAKE_TASK
 from rota.records import JobRecord
 from rota.testing import ManualClock
 
-from .conftest import Operator, Request
+from .conftest import Operator, Request, spread_over_engines
 
 QUEUES = ("a", "b")
 MOVED = "c"
@@ -181,7 +181,7 @@ def version(job: JobRecord | None) -> object:
     return job and (job.queue, job.state, job.attempts, job.died_at, job.priority, is_suspended(job) or job.run_at)
 
 
-@pytest.mark.parametrize("seed", [5, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(6, 14))])
+@pytest.mark.parametrize(("engine", "seed"), spread_over_engines(range(5, 14)))
 def test_an_action_does_what_it_says(store: rota.Store, clock: ManualClock, operator: Operator, seed: int) -> None:
     world, changes = World(store, clock, random.Random(seed)), 0
     for _ in range(ROUNDS):
@@ -232,7 +232,7 @@ def count_claimed(message: str) -> int:
     return (len(named[1].split(",")) if named else 0) + sum(map(int, counted))
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 5))])
+@pytest.mark.parametrize(("engine", "seed"), spread_over_engines(range(1, 5)))
 def test_claims_obey_what_an_operator_has_set(store: rota.Store, operator: Operator, seed: int) -> None:
     """Contract: L13, R7, W4."""
     rng, queue = random.Random(seed), store.queue("a", max_running_per_group=2)

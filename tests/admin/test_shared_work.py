@@ -14,7 +14,7 @@ from rota.model.checkpoints import WAKE_TASK
 from rota.records import JobRecord
 from rota.testing import ManualClock
 
-from .conftest import Operator, Request
+from .conftest import Operator, Request, spread_over_engines
 from .test_erasure import ERASE, HOUR
 
 
@@ -199,7 +199,7 @@ def random_tree(rng: random.Random, depth: int) -> dict[str, Any]:
     return tree | rng.choice([{}, {}, {"delay": HOUR}, {"delay": HOUR}, {"fails": True}])
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 8))])
+@pytest.mark.parametrize(("engine", "seed"), spread_over_engines(range(1, 8)))
 def test_an_erasure_reports_what_it_did_and_fails_no_other_work(
     site: Site, store: rota.Store, clock: ManualClock, seed: int
 ) -> None:

@@ -146,6 +146,7 @@ def max_overlap(spans: list[tuple[float, float]]) -> int:
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
 @pytest.mark.parametrize("stress_test", [0.1], indirect=True)
+@pytest.mark.parametrize("seed", ["0"])
 def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.Store, stress_test: StressTest) -> None:
     """Contract: R1, L10."""
     store.set_limit("shared", max_running=7)

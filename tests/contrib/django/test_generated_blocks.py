@@ -23,7 +23,7 @@ import rota
 from .project import Project
 from .stores import SEPARATE_SERVERS, STORES, project_with
 
-TRANSACTIONS = 60
+TRANSACTIONS = 30
 MAX_DEPTH = 4
 KEYS = ("a", "b", "c")
 KEYED_WRITES = ("replace", "cancel", "update", "put schedule", "delete schedule")

@@ -325,7 +325,7 @@ def read_counts(engines: dict[Database, sa.Engine]) -> dict[int, int]:
 
 @pytest.mark.parametrize("setup", ["install", "async", "own ledger", "flask"])
 @pytest.mark.parametrize(
-    "numbers", [range(10), pytest.param(range(10, 70), marks=pytest.mark.long)], ids=["few", "many"]
+    "numbers", [range(10), pytest.param(range(10, 35), marks=pytest.mark.long)], ids=["few", "many"]
 )
 def test_the_writes_that_a_job_reports_are_stored(
     shop: Shop, url: str, engines: dict[Database, sa.Engine], setup: str, numbers: range

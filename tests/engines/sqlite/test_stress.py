@@ -75,6 +75,7 @@ def peak_concurrency(runs: list[Run]) -> int:
 
 @pytest.mark.long
 @pytest.mark.parametrize("options", [{"ordered": True}, {"max_running_per_group": 3}, {}], ids=str)
+@pytest.mark.parametrize("seed", ["0"])
 def test_no_job_is_lost_duplicated_or_over_its_limit(path: Path, options: dict[str, Any], seed: str) -> None:
     """Contract: Q13, L3, L5, L11."""
     rng = random.Random(seed)

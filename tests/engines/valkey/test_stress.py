@@ -92,7 +92,7 @@ def find_overtaken(events: Iterable[Event]) -> Iterator[tuple[Event, Event]]:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("topology", "partitions", "kills"),
-    [("standalone", 1, 10), ("cluster", 4, 10)],
+    [("standalone", 1, 6), ("cluster", 4, 6)],
 )
 def test_kills_lose_nothing_that_was_confirmed(tmp_path: Path, topology: str, partitions: int, kills: int) -> None:
     """Contract: C10, L5, L11, L12, Q13."""

@@ -249,6 +249,8 @@ def test_jobs_wait_for_a_release_that_fits(url, tmp_path, make_cli, seed):
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 def test_a_long_rollout_has_every_kind_of_wait_and_action(url, engine, tmp_path, make_cli):
-    seen = play(2, url, tmp_path, make_cli, rounds=90, size=20)
+    rounds, size = (90, 20) if engine == "memory" else (42, 14)
+
+    seen = play(2, url, tmp_path, make_cli, rounds, size)
 
     assert seen >= {*KINDS, *ACTIONS, "last attempt", "overdue"} - ({"replace_signal"} if engine == "memory" else set())

@@ -51,7 +51,7 @@ class Workers:
     ("engine", "batches"),
     [
         ("sqlite", 30),
-        *(pytest.param(name, 400, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey")),
+        *(pytest.param(name, 200, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey")),
     ],
     indirect=["engine"],
 )

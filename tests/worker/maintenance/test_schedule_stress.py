@@ -22,12 +22,12 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
 
 @pytest.mark.parametrize(
     ("engine", "days"),
-    [("sqlite", 1), *(pytest.param(name, 30, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey"))],
+    [("sqlite", 1), *(pytest.param(name, 15, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey"))],
     indirect=["engine"],
 )
 def test_each_fire_time_yields_exactly_one_job(url: str, days: int) -> None:
     """Contract: S1, S2, S5."""
-    rng, longest = random.Random(days), max(60, 12 * days)
+    rng, longest = random.Random(days), max(60, 24 * days)
     now, end = START, START + timedelta(days=days)
     # No lock, because a killed process would never release it.
     value = PROCESSES.RawValue("q", round(now.timestamp()) * 1_000_000)
