@@ -92,6 +92,7 @@ def test_limit_of_an_exports_other_lines(run: Cli, tmp_path: Path, monkeypatch: 
     run.ok("import", stdin=export)
 
 
+@pytest.mark.long
 def test_export_may_have_long_lines(run: Cli, tmp_path: Path) -> None:
     with rota.open(run.url, max_payload_bytes=2 * LINE_LIMIT) as store:
         store.queue("q").enqueue("x" * LINE_LIMIT)

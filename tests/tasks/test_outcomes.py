@@ -173,6 +173,7 @@ def test_an_unknown_task_is_released_without_using_an_attempt(
     assert "'renamed'" in (explanation.advice or "")
 
 
+@pytest.mark.long
 def test_a_main_module_imported_twice_is_diagnosed(tmp_path: Path) -> None:
     """`mails` imports the program a second time, under its name."""
     (tmp_path / "shop.py").write_text(

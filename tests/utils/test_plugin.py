@@ -68,6 +68,7 @@ def test_store(rota_store):
     run("-m", "pytest", "-p", "no:cacheprovider", folder=tmp_path)
 
 
+@pytest.mark.long
 def test_each_test_has_an_empty_store(tmp_path: Path) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\nrota_url = sqlite:///test.db\n")
     (tmp_path / "test_mine.py").write_text("""

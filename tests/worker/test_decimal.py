@@ -105,6 +105,7 @@ def test_a_change_reaches_no_concurrent_or_later_job(app: rota.App, kind: str, r
     assert decimal.getcontext().prec == INITIAL
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("executor", ["thread", "process"])
 def test_later_jobs_start_with_the_settings_made_at_import(tmp_path: Path, executor: str) -> None:
     """One job changes its own context, and the next one changes the context that the module saved in a global."""

@@ -44,6 +44,7 @@ def assert_refused(directory: Path, *arguments: str) -> None:
     assert "a worker needs real threads" in process.stderr
 
 
+@pytest.mark.long
 @PATCHES
 @pytest.mark.parametrize("worker", WORKERS)
 def test_patched_worker_claims_no_job(store: rota.Store, url: str, tmp_path: Path, patch: str, worker: str) -> None:

@@ -115,6 +115,7 @@ def test_poison_job_spares_other_queues_and_workers(store: rota.Store, url: str)
     assert [{job.id for job in queue.jobs("dead")} for queue in queues] == poison
 
 
+@pytest.mark.long
 @SQLITE
 def test_crash_costs_at_most_one_single_attempt_job_per_slot(store: rota.Store, url: str) -> None:
     """Contract: K1."""

@@ -99,6 +99,7 @@ def test_pagination(cli: Cli, schedules: rota.types.Schedules) -> None:
     assert cli.ok("schedules", "list").out.startswith("No schedules.")
 
 
+@pytest.mark.long
 def test_advice_for_an_unnamed_schedule_works_under_rota_app(shell: Shell) -> None:
     with shell.open() as store:
         store.schedules.put("send_bills", 3600, rota.JobSpec({}, name="send_bills"))

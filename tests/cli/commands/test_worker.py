@@ -212,6 +212,7 @@ def test_second_signal_skips_the_grace_period(shell: Shell) -> None:
     assert shell.job_states() == [("pending", 0)] * 3
 
 
+@pytest.mark.long
 def test_url_overrides_the_apps_store_but_keeps_its_codec(shell: Shell) -> None:
     write_tasks(shell, arguments='"sqlite:///other.db", codec=rota.TypedCodec(set[int])')
     shell.enqueue([1])
@@ -233,6 +234,7 @@ def test_url_without_the_apps_prefix_is_refused(shell: Shell, valkey_url: str) -
     assert "carry over" not in shell.run("worker", "myapp.tasks", "--burst", "--url", f"{url}?prefix=staging").err
 
 
+@pytest.mark.long
 def test_environment_does_not_override_the_apps_store(shell: Shell) -> None:
     write_tasks(shell, arguments='"sqlite:///rota.db"')
     shell.enqueue(1)
@@ -345,6 +347,7 @@ def test_options_that_the_app_refuses(shell: Shell, args: str, message: str) -> 
     assert "Traceback" not in result.err
 
 
+@pytest.mark.long
 def test_module_with_several_apps(shell: Shell) -> None:
     (shell.directory / "two.py").write_text("import rota\none = rota.App()\nother = rota.App()\n")
 
@@ -393,6 +396,7 @@ def test_resource_error_shows_its_traceback(shell: Shell, kind: str, body: str) 
     assert "Traceback" not in own.err
 
 
+@pytest.mark.long
 def test_worker_started_at_import_is_not_run_again(shell: Shell) -> None:
     write_tasks(shell, arguments='"sqlite:///rota.db"')
     with Path(shell.directory / "myapp" / "tasks.py").open("a") as file:

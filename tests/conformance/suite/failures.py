@@ -237,6 +237,7 @@ def test_redrive_supports_dry_run_limit_and_rate(queue: Any, clock: ManualClock)
     assert [job.payload for job in queue.claim_batch("worker", 10)] == [7, 9]
 
 
+@pytest.mark.long
 def test_large_redrive_keeps_its_rate_across_chunks(large_queue: Any) -> None:
     """Contract: D3."""
     count = rules.CHUNK_SIZE + 5

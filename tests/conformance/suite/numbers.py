@@ -106,6 +106,7 @@ def test_bulk_operations_take_many_jobs(large_queue: Any, count: int) -> None:
     assert not any(job.heartbeat() for job in jobs[:3])
 
 
+@pytest.mark.long
 def test_claim_skips_thousands_of_unclaimable_jobs(large_queue: Any, clock: ManualClock) -> None:
     """Contract: C8."""
     large_queue.enqueue_many(

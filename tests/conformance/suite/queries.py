@@ -243,6 +243,7 @@ def test_pages_of_dense_sparse_and_clustered_groups_are_complete(queue: Any, new
         )
 
 
+@pytest.mark.long
 def test_pagination_reaches_a_rare_job(large_queue: Any) -> None:
     """Task names are not indexed, so a page may be empty. Contract: Q14."""
     ids = large_queue.enqueue_many([1] * 20_000 + [JobSpec(2, name="rare")])
@@ -259,6 +260,7 @@ def page_sizes(pages: list[list[JobRow]]) -> list[list[int]]:
     return [[sum(len((getattr(job, name) or "").encode()) for name in fields) for job in page] for page in pages]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("large", ["payload", "result", "error", "headers"])
 def test_pages_are_limited_by_bytes(sync_store: Any, large: str) -> None:
     """Large jobs follow small ones, and are counted in bytes rather than characters. Contract: Q14."""
@@ -520,6 +522,7 @@ def test_ready_jobs_in_an_ordered_queue(store: Any, clock: ManualClock) -> None:
     assert queue.stats().ready == 2
 
 
+@pytest.mark.long
 def test_stats_count_up_to_10_000(large_queue: Any) -> None:
     """Contract: Q14, W3."""
     large_queue.enqueue_many(range(10_000))

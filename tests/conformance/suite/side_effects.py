@@ -42,6 +42,7 @@ def check_leases_are_refused(sample: SampleQueue, claims: list[Claim]) -> None:
                 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["plain", "limited", "transport"])
 def test_calls_change_no_other_queue(sync_store: rota.Store, clock: ManualClock, kind: str) -> None:
     """Two queues with the same groups and keys each behave as if they were alone. Contract: Q4, Q12, Q15, L2, L7."""

@@ -85,6 +85,7 @@ print(sum(shop.payments.values()), *map(shop.effects.count, ["shipped 1", "shipp
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("functions", "paid", "shipments", "notifications"),
     [
@@ -149,6 +150,7 @@ print(sorted(jobs.payments.values()), effects)
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("is_forwarded", "paid", "effects"),
     [

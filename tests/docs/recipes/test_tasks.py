@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from support.scripts import run_python, write_files
 
 from .helpers import SHOP, read_block
@@ -30,6 +32,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_the_decimal_resource_sets_the_rounding_in_threads_and_child_processes(tmp_path: Path) -> None:
     """Contract: K21."""
     resource = read_block("guides/tasks.md", "def decimal_settings")

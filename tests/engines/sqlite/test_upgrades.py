@@ -202,6 +202,7 @@ def test_the_callers_transaction_postpones_the_migration_from_the_last_release(
     assert schema_version(path) == len(migrations.load_migrations())
 
 
+@pytest.mark.long
 def test_the_next_release_can_add_a_column_to_every_table(tmp_path: Path) -> None:
     def open_widened(name: str, clock: ManualClock) -> rota.Store:
         rota.open(url := f"sqlite:///{tmp_path / name}?durability=normal").close()
