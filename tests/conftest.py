@@ -10,6 +10,7 @@ import os
 import shutil
 import signal
 import sys
+import tempfile
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -169,6 +170,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 _store_numbers = itertools.count()
+_folder_numbers = itertools.count()
+_KEPT_FOLDERS = 100
 
 
 _LONG_ENGINES = [pytest.param(name, marks=pytest.mark.long) for name in ("memory", "postgresql", "valkey")]
@@ -178,6 +181,32 @@ _LONG_ENGINES = [pytest.param(name, marks=pytest.mark.long) for name in ("memory
 def engine(request: pytest.FixtureRequest) -> str:
     """The engine name. The conformance suite covers every engine, so other tests use only SQLite unless `--long`."""
     return str(request.param)
+
+
+@pytest.fixture(scope="session")
+def ram_folder() -> Iterator[Path | None]:
+    """A temporary directory in memory, if the machine has room for one and lets programs run from it."""
+    if (disk := machine.ram_disk()) is None or os.statvfs(disk).f_flag & os.ST_NOEXEC:
+        yield None
+        return
+    with tempfile.TemporaryDirectory(prefix="rota-tests-", dir=disk, ignore_cleanup_errors=True) as folder:
+        yield Path(folder)
+
+
+@pytest.fixture
+def tmp_path(request: pytest.FixtureRequest, ram_folder: Path | None) -> Path:
+    """pytest's fixture, except that short tests with a store get a directory in memory.
+
+    Even with `durability=normal`, SQLite syncs when it closes a file, which takes much of such a test's time.
+    """
+    has_store = not {"url", "sqlite_file", "new_sqlite_store"}.isdisjoint(request.fixturenames)
+    if ram_folder is None or not has_store or request.node.get_closest_marker("long"):
+        return Path(request.getfixturevalue("tmp_path"))
+    number = next(_folder_numbers)
+    # Not at the end of its own test, because a thread that the test has abandoned may still use it.
+    shutil.rmtree(ram_folder / f"test-{number - _KEPT_FOLDERS}", ignore_errors=True)
+    (path := ram_folder / f"test-{number}").mkdir(mode=0o700)
+    return path
 
 
 @pytest.fixture
