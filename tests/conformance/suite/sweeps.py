@@ -63,7 +63,6 @@ def test_sweep_keeps_the_rate_of_an_empty_group(store: Any, clock: ManualClock) 
     assert queue.claim_one() is None
 
 
-@pytest.mark.long
 def test_sweep_ends_with_more_than_a_chunk_of_everything(rota_url: str, clock: ManualClock) -> None:
     """If it neither removed nor postponed what it finds, it would read the same chunk forever. Contract: Q12, C8."""
     readings_left = math.inf
