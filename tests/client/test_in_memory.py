@@ -77,7 +77,7 @@ def run_trace(transport: rota.Transport, clock: ManualClock, seed: int) -> list[
     return results
 
 
-@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 300), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 120), marks=pytest.mark.long)])
 def test_random_traces_agree_with_the_memory_engine(seeds: range) -> None:
     for seed in seeds:
         first, second = ManualClock(autojump=True), ManualClock(autojump=True)

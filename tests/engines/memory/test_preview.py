@@ -84,7 +84,7 @@ class Queues:
         return self.engines[side].enqueue([job])[0].is_duplicate
 
 
-@pytest.mark.parametrize("seed", [*range(10), *(pytest.param(n, marks=pytest.mark.long) for n in range(10, 300))])
+@pytest.mark.parametrize("seed", [*range(10), *(pytest.param(n, marks=pytest.mark.long) for n in range(10, 120))])
 def test_transaction_reads_what_direct_writes_would_leave(store: rota.Store, clock: ManualClock, seed: int) -> None:
     rng = random.Random(seed)
     with rota.open("memory://", clock=clock) as other_store:

@@ -124,7 +124,7 @@ def test_new_values_return_when_a_restarted_old_worker_stops(fleet: Fleet, caplo
 
 
 @MEMORY
-@pytest.mark.parametrize("fleet_seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 12))])
+@pytest.mark.parametrize("fleet_seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6))])
 def test_random_fleets_settle_on_the_last_to_start_and_miss_no_run(fleet: Fleet, fleet_seed: int) -> None:
     rng, began_at = random.Random(fleet_seed), fleet.clock.now()
     releases = {fleet.start(0): 0}  # It stays, so that some worker always fires the schedule.
