@@ -17,7 +17,10 @@ DEFAULTS = "defaults"
 VALUE = "__value__"
 """Wraps a value that needs an `UNSET` member, but is not a JSON object or has one of these names among its keys."""
 
-_match_start = re.compile(rf'\{{"{UNSET}": ?(?=\{{)').match
+START = f'{{"{UNSET}":'
+"""How a text begins if it has the member in its place."""
+
+_match_start = re.compile(rf"{re.escape(START)} ?(?=\{{)").match
 _match_next = re.compile(rf', ?(?:("{VALUE}":)|(?="))').match
 _decoder = json.JSONDecoder()
 

@@ -50,8 +50,10 @@ class ThreadEvent:
     def set(self) -> None:
         """End the current or next wait."""
         if self._is_clear.locked():
-            with suppress(RuntimeError):  # Another thread has just set it.
+            try:
                 self._is_clear.release()
+            except RuntimeError:  # Another thread has just set it.
+                pass
 
     def clear(self) -> None:
         self._is_clear.acquire(False)

@@ -42,7 +42,8 @@ class SlowWriteGuard:
     def check_each[T](self, rows: Iterable[T]) -> Iterator[T]:
         """Yield the rows of a statement, which may become slow at any of them."""
         for row in rows:
-            self.check()
+            if monotonic() > self._slow_at:
+                self.check()
             yield row
 
     def __enter__(self) -> Self:
