@@ -172,6 +172,16 @@ def test_an_expired_node_fails_without_a_worker_for_its_queue(app, jobs):
     assert result.record().state == "dead"
 
 
+def test_a_node_that_expires_before_the_parent_suspends_fails_at_once(ticking):
+    @ticking.task
+    def parent() -> None:
+        current_job().dag("etl", {"a": rota.JobSpec({}, name="remote", queue="unserved", expires=1e-6)}, after={})
+
+    parent.enqueue()
+    with pytest.raises(rota.ChildFailed, match="expired"):
+        ticking.drain()
+
+
 @pytest.mark.parametrize("new_name", ["day", "renamed"])
 def test_results_keep_their_types_across_a_deployment(url, new_name):
     clock = TickingClock()
