@@ -58,7 +58,7 @@ EXPIRED_LEASES = """rota_jobs INDEXED BY rota_jobs_lease_expired
 RETRYING_JOBS = "rota_jobs INDEXED BY rota_jobs_retrying WHERE queue_id = :queue_id AND token IS NULL AND attempts > 0"
 
 # Expressions over a row of `rota_jobs`.
-GROUP_NAME = "(SELECT name FROM rota_groups WHERE rota_groups.id = group_id)"
+GROUP_NAME = "iif(group_id IS NULL, NULL, (SELECT name FROM rota_groups WHERE rota_groups.id = group_id))"
 PAYLOAD = "(SELECT payload FROM rota_payloads WHERE job_id = rota_jobs.id)"
 # True of the checkpoint that makes a workflow stay the head of its ordered group.
 IS_HOLD = f"name = '{STARTED}' AND value = '{rules.HOLDS_GROUP}'"
