@@ -1,5 +1,6 @@
 """The benchmark command."""
 
+import itertools
 import time
 import traceback
 from collections.abc import Callable, Iterator
@@ -16,7 +17,8 @@ from bench.report import Results, current_commit, draw_chart, render_markdown, u
 from bench.servers import SERVERS, Server
 
 ROOT = Path(__file__).parent.parent
-SAMPLES = ROOT / "bench/.samples.json"
+# This suite takes an hour, and compares no peers. So it runs only when it is named, and has a page of its own.
+FEATURES = "features"
 
 
 class Benchmark(NamedTuple):
@@ -45,6 +47,11 @@ def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
             yield Benchmark("scaling", database, "Rota", partial(scaling.cost_per_job, shape, rounds))
 
 
+def feature_benchmarks(rounds: int) -> Iterator[Benchmark]:
+    for _, database, case in itertools.product(range(rounds), ("Redis", "PostgreSQL", "SQLite"), features.CASES):
+        yield Benchmark(FEATURES, database, case.__name__, partial(features.cost_per_item, case))
+
+
 def one_round() -> Iterator[Benchmark]:
     for library in LIBRARIES:
         yield Benchmark("worker", library.database, library.name, partial(workloads.worker, library))
@@ -69,8 +76,6 @@ def one_round() -> Iterator[Benchmark]:
         yield Benchmark("groups", database, "Rota", workloads.groups)
         yield Benchmark("microbatch", database, "Rota", workloads.microbatch)
         yield Benchmark("stream", database, "Rota", workloads.stream)
-        for case in features.CASES:
-            yield Benchmark("features", database, case.__name__, partial(features.cost_per_item, case))
     for database in SERVERS:
         yield Benchmark("transport", database, "all", transport.cycles_per_second)
         yield Benchmark("transport", database, "all", transport.batched_events_per_second)
@@ -102,12 +107,15 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
     """Run the benchmarks, and write bench/RESULTS.md, and the README's chart and table.
 
     With KEYWORDS, such as `worker,io sqlite`, run only the benchmarks that match all of them, and write no files.
-    A comma separates alternatives.
+    A comma separates alternatives. The keyword `features` selects another suite, and alone writes bench/FEATURES.md.
     """
-    benchmarks = [benchmark for benchmark in all_benchmarks(rounds) if all(map(benchmark.matches, keywords))]
+    is_features = FEATURES in keywords
+    suite, page = (feature_benchmarks, "FEATURES") if is_features else (all_benchmarks, "RESULTS")
+    samples = ROOT / f"bench/.samples-{page.lower()}.json"
+    benchmarks = [benchmark for benchmark in suite(rounds) if all(map(benchmark.matches, keywords))]
     if not benchmarks:
         raise click.UsageError(f"no benchmark matches {' '.join(keywords)!r}: name a workload, library or database")
-    if update and not SAMPLES.exists():
+    if update and not samples.exists():
         raise click.UsageError("there is no earlier run to update: run the whole suite first")
 
     results = Results(commits=[current_commit()], rounds=rounds)
@@ -122,14 +130,15 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
                     missing.remove(benchmark)
 
     if update:
-        results = Results.load(SAMPLES).updated_with(results)
-    markdown = render_markdown(results)
+        results = Results.load(samples).updated_with(results)
+    markdown = render_markdown(results, f"bench/run {FEATURES}" if is_features else "bench/run")
     click.echo(markdown)
-    if update or not keywords:
-        results.save(SAMPLES)
-        (ROOT / "bench/RESULTS.md").write_text(markdown)
-        update_readme(results, ROOT / "README.md")
-        draw_chart(results, ROOT / "docs/images/benchmark.svg")
+    if update or set(keywords) <= {FEATURES}:
+        results.save(samples)
+        (ROOT / f"bench/{page}.md").write_text(markdown)
+        if not is_features:
+            update_readme(results, ROOT / "README.md")
+            draw_chart(results, ROOT / "docs/images/benchmark.svg")
     if missing:
         names = "; ".join(dict.fromkeys(map(str, missing)))
         raise click.ClickException(f"some benchmarks did not finish ({names}): repeat them with keywords and --update")

@@ -10,6 +10,8 @@ from functools import partial
 import rota
 from bench.features.measure import Work, anothing, case, drain, nothing, once
 
+CHAT = rota.Inbox("chat", str)
+
 
 @case(20)
 def steps(app: rota.App, url: str, n: int) -> Iterator[Work]:
@@ -104,27 +106,33 @@ def dags(app: rota.App, url: str, n: int) -> Iterator[Work]:
         yield drain(f"Node of a DAG, in a {shape}", app, n, burst=False)
 
 
-@case(20)
-def messages(app: rota.App, url: str, n: int) -> Iterator[Work]:
-    chat, keys = rota.Inbox("chat", str), [str(index) for index in range(n)]
-
-    @app.task(inbox=chat, keep_done=60)
+def start_agent(app: rota.App, turns: int) -> rota.Result:
+    @app.task(inbox=CHAT, keep_done=60)
     def agent() -> None:
         job = rota.current_job()
-        for turn in range(n):
-            job.step(f"answer-{turn}", job.emit, job.receive(chat, timeout=3_600))
+        for turn in range(turns):
+            job.step(f"answer-{turn}", job.emit, job.receive(CHAT, timeout=3_600))
 
+    return agent.enqueue()
+
+
+@case(20)
+def messages(app: rota.App, url: str, n: int) -> Iterator[Work]:
+    result = start_agent(app, n)
+    yield once("Message that is sent", lambda: [result.send(CHAT, "hello", key=str(turn)) for turn in range(n)], n)
+    yield drain("Message that is received and answered at once", app, n)
+
+
+@case(20)
+def conversations(app: rota.App, url: str, n: int) -> Iterator[Work]:
     def converse() -> None:
-        result = agent.enqueue()
         answers = result.stream(wait=60)
-        for key in keys:
-            result.send(chat, "hello", key=key)
+        for turn in range(n):
+            result.send(CHAT, "hello", key=str(turn))
             next(answers)
         result.get(wait=60)
 
-    result = agent.enqueue()
-    yield once("Message that is sent", lambda: [result.send(chat, "hello", key=key) for key in keys], n)
-    yield drain("Message that is received and answered at once", app, n)
+    result = start_agent(app, n)
     worker = threading.Thread(target=app.run, kwargs={"signals": False})
     worker.start()
     yield once("Turn of a conversation, with its replay", converse, n)
