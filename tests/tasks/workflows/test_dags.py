@@ -175,7 +175,8 @@ def test_an_expired_node_fails_without_a_worker_for_its_queue(app, jobs):
 def test_a_node_that_expires_before_the_parent_suspends_fails_at_once(ticking):
     @ticking.task
     def parent() -> None:
-        current_job().dag("etl", {"a": rota.JobSpec({}, name="remote", queue="unserved", expires=1e-6)}, after={})
+        item = rota.JobSpec({}, name="remote", queue="unserved", expires=1e-6)
+        current_job().dag("etl", {"a": item, "b": item}, after={"b": ["a"]})
 
     parent.enqueue()
     with pytest.raises(rota.ChildFailed, match="expired"):
