@@ -83,15 +83,6 @@ def test_the_calls_of_a_parent(app: rota.App, jobs: Any, elapse: Any, api: str) 
     assert count(calls) == {"save_checkpoints": 2, "checkpoint_values": 1, "list_jobs": 1}
 
 
-def test_a_node_of_a_chain_is_read_once_and_keeps_its_callback(app: rota.App, jobs: Any) -> None:
-    """Only the last one is read twice, and gets a new callback."""
-    calls = Faults(jobs.store).calls
-    nodes = dict.fromkeys("abc", app.task(nothing).item())
-    app.task(lambda: current_job().dag("chain", nodes, after={"b": ["a"], "c": ["b"]}), name="parent").enqueue()
-    app.drain()
-    assert (calls["list_jobs"], calls["reopen_batch"], jobs.store.queue().stats().pending) == (4, 1, 0)
-
-
 def test_a_sweep_deletes_the_children_of_many_parents_in_one_call(app: rota.App, jobs: Any) -> None:
     faults, child = Faults(jobs.store), app.task(nothing)
 

@@ -26,7 +26,6 @@ class Graph:
         nodes: The nodes, by name.
         needs: Each node's dependencies, in the order in which its function gets their results.
         order: The nodes' names, each after its dependencies.
-        sole_dependencies: The nodes that are the only dependency of another.
     """
 
     def __init__(self, name: str, nodes: Mapping[str, Node], after: Mapping[str, Iterable[str]]) -> None:
@@ -41,7 +40,6 @@ class Graph:
         for other in (*after, *(other for others in self.needs.values() for other in others)):
             if other not in nodes:
                 raise ValueError(f"after names {other!r}, which is not a node: add it, or correct the name")
-        self.sole_dependencies = {others[0] for others in self.needs.values() if len(others) == 1}
         try:
             self.order = list(TopologicalSorter(self.needs).static_order())
         except CycleError as error:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 from contextvars import Context, copy_context
-from functools import partial
 from typing import Literal, NamedTuple
 
 from rota.client import group_commit
@@ -40,16 +39,15 @@ class _Gather(NamedTuple):
     """The workflow's own, so that its children join its trace whichever thread enqueues them."""
 
 
-async def start(run: Run, name: str, children: Children, planned: Planned, dag_wait: int | None) -> None:
+async def start(run: Run, name: str, children: Children, planned: Planned) -> None:
     """Store the batches and the checkpoint. End the run instead if it has lost its lease, or must not start work."""
     key, context = f"children:{name}", run.job.context
     sizes = [ChildBatch(queue.name, _LONGEST_ID, len(jobs)) for queue, jobs in planned]
     run.progress.check_size(key, json.dumps(children._replace(batches=sizes)))
     await storage.flush_output(run.job)
     parent_queue = BoundQueue(context.session, context.name)
-    wake_job = partial(child_jobs.wake_job, run.job.claim.id, name, dag_wait=dag_wait)
     batches = [
-        (queue, jobs, parent_queue.new_batch(wake_job(index), "settled", name))
+        (queue, jobs, parent_queue.new_batch(child_jobs.wake_job(run.job.claim.id, name, index), "settled", name))
         for index, (queue, jobs) in enumerate(planned)
     ]
     gather = _Gather(run, key, children, batches, f"shielded:gather:{name}" in run.stored, copy_context())
