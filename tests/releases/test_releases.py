@@ -20,7 +20,7 @@ from rota.testing import ManualClock
 from support.studio import Studio
 
 from . import applications, contents
-from .history import VERSION
+from .history import COMMITS, VERSION
 
 HERE = Path(__file__).parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit())
@@ -106,8 +106,7 @@ def test_snapshot_behaves_like_a_new_store(release: str, engine: str, old_url: s
 
 @pytest.mark.parametrize(
     ("release", "engine"),
-    # An export's format is read above the engines, so the others only import the last release's.
-    cases(RELEASES, "sqlite") + cases([VERSION], "memory", "postgresql", "valkey"),
+    cases(RELEASES, "sqlite") + cases(COMMITS, "memory", "postgresql", "valkey"),
 )
 def test_export_imports_like_a_new_one(
     release: str, engine: str, url: str, tmp_path: Path, request: pytest.FixtureRequest
