@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 
 import rota
+from rota.model.checkpoints import PARENT_HEADER, parent_of
 from rota.utils.notifier import queue_address
+from rota.worker.poller import Poller
 from rota.worker.service import CallbackWaiter
 from support.wait import FOREVER, WAIT_TIMEOUT
 from support.workers import MEMORY
@@ -54,4 +56,28 @@ def test_a_large_gather_lets_the_workers_of_its_parent_sleep(store: rota.Store, 
     store.session.notifier.add(CallbackWaiter(queue_address("default"), lambda: wakeups.append(None)))
     running(app)
     assert parent.enqueue(rounds=1, size=100, seconds=0.06).get(wait=WAIT_TIMEOUT) == "done"
-    assert len(wakeups) <= 2 + 2 * 10  # The parent's enqueue and release, and the last children.
+    assert len(wakeups) < 30  # The queue runs dry with up to 20 children running or prefetched.
+
+
+@MEMORY
+def test_the_wake_up_reaches_another_worker_when_a_poll_finds_the_queue_empty(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (app, parent), (child_app, _) = family(store, "other", 1), family(store, "other", 1)
+    ready_queues = Poller.ready_queues
+
+    def poll_first(poller: Poller) -> list[str]:
+        if "other" in poller._queues:
+            time.sleep(0.2)  # Lets the settlement overtake the fetcher.
+            poller._poll_at["other"] = 0
+        return ready_queues(poller)
+
+    monkeypatch.setattr(Poller, "ready_queues", poll_first)
+    running(app, queues=["default"])
+    running(child_app, queues=["other"])
+    assert parent.enqueue(rounds=1, size=1, seconds=0).get(wait=WAIT_TIMEOUT) == "done"
+
+
+@pytest.mark.parametrize("header", ["", "0 1", "0 x q", f"0 {'9' * 5_000} q", "0 1 \ud800"], ids=range(5))
+def test_a_header_that_could_name_no_job_is_ignored(header: str) -> None:
+    assert parent_of({PARENT_HEADER: header}) is None

@@ -15,7 +15,8 @@ class WaitingParents:
 
     The commit that ends a gather's last child makes its parent ready, but a worker is not told which child that is.
     A wake-up for each would keep idle workers claiming in vain throughout a large gather. So the wake-ups are held
-    back until the children's queue runs dry. While it has a backlog, polling finds the parent.
+    back while the children's queue has jobs to claim, and polling finds the parent meanwhile. Behind a limit or in
+    ordered groups, that is seldom so, and only the idle workers' budget of wasted calls bounds the cost.
     """
 
     def __init__(self, notifier: Notifier) -> None:
