@@ -65,6 +65,7 @@ def test_no_job_is_lost_or_claimed_twice_when_the_clock_goes_back(engine: Engine
 def check(engine: Engine, clock: Clock, rng: random.Random) -> None:
     """Run one trace."""
     clock.begin()
+    engine.resume()  # The store is shared, and another test's trace may have left it paused.
     queue = engine.queue(f"backward {next(_names)}", {"max_running_per_group": LIMIT})
     options = JOB_OPTIONS._replace(max_attempts=None)
     ledger = Ledger()
