@@ -6,6 +6,7 @@ import asyncio
 import threading
 from typing import Any
 
+import psycopg
 import pytest
 
 import rota
@@ -76,5 +77,29 @@ def test_extension_survives_a_renewal_in_flight_and_a_cancel_is_noticed(
     wait_for_renewals(faults)
     assert record(queue, job_id).claim_expires_at == clock.now() + 120
 
+    queue.cancel(job_id)
+    until(lambda: counts(app) == {"lost": 1})
+
+
+@pytest.mark.parametrize("engine", ["postgresql"], indirect=True)
+def test_extension_of_a_locked_job_follows_once_the_lock_is_gone(
+    manual_store: rota.Store, clock: ManualClock, running: Any, url: str
+) -> None:
+    """The store skips a locked job, and the worker's own renewals lock it for a moment."""
+    app, extended = HandlerApp(manual_store), threading.Event()
+
+    @app.handles("q", visibility=10)
+    def handle(job: Any) -> None:
+        with psycopg.connect(url) as other:
+            other.execute("SELECT FROM rota.jobs FOR UPDATE")
+            job.heartbeat(120)
+        extended.set()
+        job.lost.wait(FOREVER)
+
+    queue = manual_store.queue("q")
+    job_id = queue.enqueue(1)
+    running(app)
+    until(extended.is_set)
+    until(lambda: record(queue, job_id).claim_expires_at == clock.now() + 120)
     queue.cancel(job_id)
     until(lambda: counts(app) == {"lost": 1})

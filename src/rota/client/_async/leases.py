@@ -189,12 +189,14 @@ async def renew(context: BoundQueue, jobs: Sequence[ClaimedJob], extend: Duratio
     if tx is not None and None in deadlines:
         raise claims.lease_lost()
 
+    # The call may have waited. Its deadlines will not do instead, because the store leaves a locked job's unchanged.
+    requested = 0 if extension is None else context.session.engine.now() + extension
     renewed = set()
     for job, deadline, stored_progress in zip(jobs, deadlines, progress, strict=True):
         if deadline is None:
             claims.record_lost_lease(job)
         else:
-            claims.announce_heartbeat(job, 0 if extension is None else deadline)
+            claims.announce_heartbeat(job, requested)
             claims.record_heartbeat(job, deadline, stored_progress)
             renewed.add(job)
             if stored_progress is not None:
