@@ -23,12 +23,12 @@ step() {
     printf -- '---- %s: %s (%d s)\n' "$result" "$title" $((SECONDS - started))
 }
 
-# Print the tests that failed or never finished, according to a journal from tests/support/journal.py.
+# Print the tests that failed, with their errors, or never finished, according to a journal from tests/support/journal.py.
 failed_tests() {
     awk -F '\t' -v limit=30 '
         $1 == "started" { running[$2] }
         $1 == "finished" { delete running[$2] }
-        $1 == "failed" && !($2 in failed) { failed[$2]; if (++count <= limit) print "    " $2 }
+        $1 == "failed" && !($2 in failed) { failed[$2]; if (++count <= limit) print "    " $2 "\n        " $3 }
         END {
             if (count > limit) print "    and " count - limit " more"
             for (test in running) if (!(test in failed)) print "    " test " (did not finish)"

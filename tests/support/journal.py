@@ -6,9 +6,11 @@ import os
 
 import pytest
 
+_ERROR_LENGTH = 400
+
 
 class Journal:
-    """Appends lines of `started`, `failed` or `finished`, a tab and a test ID. `.ci/steps.sh` reads them."""
+    """Appends tab-separated lines for `.ci/steps.sh`: `started`, `failed` or `finished`, a test ID, and any error."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -24,7 +26,9 @@ class Journal:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
         if report.failed:
-            self._write("failed", report.nodeid)
+            crash = getattr(report.longrepr, "reprcrash", None)
+            error = " ".join((crash.message if crash else report.longreprtext).split())
+            self._write("failed", report.nodeid, error[:_ERROR_LENGTH])
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         self.pytest_runtest_logreport(report)
@@ -32,6 +36,6 @@ class Journal:
     def pytest_runtest_logfinish(self, nodeid: str) -> None:
         self._write("finished", nodeid)
 
-    def _write(self, event: str, test: str) -> None:
+    def _write(self, *fields: str) -> None:
         with open(self._path, "a", encoding="utf-8") as file:
-            file.write(f"{event}\t{test}\n")
+            file.write("\t".join(fields) + "\n")
