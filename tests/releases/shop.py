@@ -36,5 +36,5 @@ if __name__ == "__main__":
             break
         task = post if number % 5 else transfer
         task.using(group=tenant, unique_key=f"{tenant}-{number}").enqueue(tenant, number)
-        time.sleep(0.03)
+        time.sleep(0.1)
     Path(f"{tenant}.count").write_text(str(number))

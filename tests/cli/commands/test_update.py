@@ -262,21 +262,21 @@ def test_step_done_by_hand_is_encoded_and_not_audited(
 def test_bad_deployment_is_repaired_by_three_commands(
     make_shop: Any, with_app: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Contract: D3, Q17."""
-    shop, total = make_shop(), 50_000
+    """The bad jobs fill more than two chunks of a bulk command. Contract: D3, Q17."""
+    shop, total, bad = make_shop(), 12_500, 2_500
     caplog.set_level(logging.CRITICAL, "rota")
     queue = shop.app.store.queue("mail")
-    payloads = ({"order": order, "currency": "EUR" if order % 10 else "EURO"} for order in range(total))
+    payloads = ({"order": order, "currency": "EUR" if order % 5 else "EURO"} for order in range(total))
     ids = queue.enqueue_many(rota.JobSpec(payload, name="charge") for payload in payloads)
     worker = WorkerThread(shop.app, concurrency=500)
     try:
-        until(lambda: len(shop.runs) == 45_000 and queue.stats().dead == 5_000, timeout=300)
+        until(lambda: len(shop.runs) == total - bad and queue.stats().dead == bad, timeout=300)
 
         found = with_app("jobs mail --arg currency=EURO --limit 50000 --json")
         corrected = with_app("update mail --arg currency=EURO --set currency=EUR --yes --json")
         redriven = with_app("redrive mail --all --yes --json")
 
-        assert sorted(job["id"] for job in found.json) == corrected.json["ids"] == redriven.json["ids"] == ids[::10]
+        assert sorted(job["id"] for job in found.json) == corrected.json["ids"] == redriven.json["ids"] == ids[::5]
         until(lambda: len(shop.runs) >= total and not queue.jobs(limit=1), timeout=300)
     finally:
         worker.stop()
