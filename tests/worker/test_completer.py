@@ -108,12 +108,10 @@ def test_ack_with_a_lost_reply_counts_as_stored(store: rota.Store, running: Any)
 
 
 @ANY_ENGINE
+@pytest.mark.usefixtures("keep_waiting_jobs")  # A released job would wait behind the settlement that waits for it.
 def test_slow_settlements_apply_backpressure(store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     jobs, limit = 1_000, 200
     monkeypatch.setattr(policy, "MAX_PREFETCH_JOBS", limit // 2)
-    # A job that is released for starting late would wait behind the settlement that waits for it.
-    monkeypatch.setattr(watchdog, "MAX_BUFFER_WAIT", FOREVER)
-    monkeypatch.setattr(watchdog, "MAX_START_WAIT", FOREVER)
     faults, seen, unrecorded = Faults(store), list[Any](), list[int]()
     queue = store.queue("q", keep_done=60)
     worker = worker_for(store, "result", seen)
