@@ -1,6 +1,7 @@
 """The benchmark command."""
 
 import itertools
+import signal
 import time
 import traceback
 from collections.abc import Callable, Iterator
@@ -118,6 +119,7 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
     if update and not samples.exists():
         raise click.UsageError("there is no earlier run to update: run the whole suite first")
 
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Otherwise, servers and workers would outlive the run.
     results = Results(commits=[current_commit()], rounds=rounds)
     with ExitStack() as stack:
         databases = dict.fromkeys(benchmark.database for benchmark in benchmarks if benchmark.database in SERVERS)
@@ -131,10 +133,11 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
 
     if update:
         results = Results.load(samples).updated_with(results)
+    if is_published := update or set(keywords) <= {FEATURES}:
+        results.save(samples)
     markdown = render_markdown(results, f"bench/run {FEATURES}" if is_features else "bench/run")
     click.echo(markdown)
-    if update or set(keywords) <= {FEATURES}:
-        results.save(samples)
+    if is_published:
         (ROOT / f"bench/{page}.md").write_text(markdown)
         if not is_features:
             update_readme(results, ROOT / "README.md")
