@@ -45,7 +45,8 @@ async def run_worker():
         async with slots:
             await async_work(*json.loads(job.payload))
 
-    await app.run(batch_size=BATCH_SIZE or 500, max_concurrent_tasks=CONCURRENCY if HARD_LIMIT else None)
+    # 0 means no limit. The default is twice the batch size.
+    await app.run(batch_size=BATCH_SIZE or 500, max_concurrent_tasks=CONCURRENCY if HARD_LIMIT else 0)
 
 
 if __name__ == "__main__":
